@@ -107,7 +107,7 @@ impl Download {
         };
     }
 
-    /// The next piece, if one is ready.
+    /// The next bytes of the backup for the client, if any are ready.
     pub(crate) fn read(&mut self, now: Time) -> Result<Option<Piece>, String> {
         self.read_at = now;
         let full = match &mut self.stage {

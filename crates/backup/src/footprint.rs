@@ -1,4 +1,4 @@
-//! The keys that a piece of a shard's log reads or writes. A restore replays the log on these keys alone, and
+//! The keys that a range of a shard's log reads or writes. A restore replays the log on these keys alone, and
 //! streams all other keys straight from the snapshot.
 
 use base::codec::Decode;
@@ -11,7 +11,7 @@ use shard::op::{BadBatch, BatchReader, Op, WriteSet};
 use std::collections::BTreeSet;
 use twophase::Operation;
 
-/// A superset of the keys that a piece of a shard's log reads or writes.
+/// A superset of the keys that a range of a shard's log reads or writes.
 #[derive(Debug, Default)]
 pub(crate) struct Footprint {
     /// The hashes of the keys. A collision only loads one key more.

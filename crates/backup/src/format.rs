@@ -73,7 +73,7 @@ pub enum Owner {
     Node(NodeId),
 }
 
-/// A piece of the logs of all groups.
+/// An object of a continuous backup, with a range of entries from the logs of all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Segment {
     /// The name of the preceding segment; empty in the first segment.
@@ -86,7 +86,7 @@ pub struct Segment {
     pub available: Option<AvailableRange>,
 }
 
-/// A piece of the log of one node's local group.
+/// A range of entries from the log of one node's local group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AvailableRange {
     /// The node that the local group belongs to.
@@ -195,7 +195,7 @@ fn decode_all<T: Decode>(bytes: Bytes) -> Result<Vec<T>, DecodeError> {
 }
 
 impl Segment {
-    /// Encodes the segment as a list of pieces, without copying the ranges.
+    /// Encodes the segment as a list of buffers, without copying the ranges.
     pub(crate) fn into_pieces(self) -> Vec<Bytes> {
         let mut header = Vec::new();
         let mut to = Encoder::new(&mut header);

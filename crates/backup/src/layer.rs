@@ -146,7 +146,7 @@ impl Backups {
         Ok(())
     }
 
-    /// The next piece of a client's backup, if one is ready.
+    /// The next bytes of the backup that a client is downloading, if any are ready.
     pub fn read_download(&mut self, client: ClientId, now: Time) -> Result<Option<Piece>, String> {
         self.is_due = true;
         self.downloads.get_mut(&client).ok_or("this connection has opened no backup")?.read(now)

@@ -56,9 +56,9 @@ pub trait Archive {
 
 /// Temporary space for the log.
 pub trait Spool {
-    /// Appends a piece of a group's log.
+    /// Appends a range of a group's log entries.
     fn push(&mut self, group: GroupId, range: &[u8]) -> Result<(), String>;
-    /// Calls `visit` with each of a group's pieces, in order.
+    /// Calls `visit` with each range of log entries that was appended for `group`, in order.
     fn read(&self, group: GroupId, visit: Visit<'_, Bytes>) -> Result<(), String>;
 }
 

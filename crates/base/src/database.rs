@@ -264,7 +264,8 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// Stores a value produced by [`Database::dump`]. The key must not exist. Fails if the payload is
     /// invalid.
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump>;
-    /// Charges the memory that [`Database::restore`] would take for this payload, without decoding it.
+    /// Charges the request's `meter` for the memory that [`Database::restore`] would take for this payload,
+    /// without decoding the payload.
     fn charge_restore(&self, _dump: &[u8], _meter: Meter<'_>) -> Result<(), Overdraft> {
         Ok(())
     }

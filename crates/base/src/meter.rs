@@ -12,12 +12,12 @@ use crate::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use core::cell::Cell;
 use core::fmt;
 
-/// The charge for one element of a temporary collection, besides the element's own bytes.
+/// The bytes of a memory allowance that an element of a temporary collection uses, besides its own length.
 const TEMPORARY_ELEMENT_BYTES: usize = 32;
-/// The charge for one element of a stored value, besides the element's own bytes.
+/// The bytes of a memory allowance that an element of a stored value uses, besides its own length.
 pub const STORED_ELEMENT_BYTES: usize = 64;
-/// The charge for one stored element in an available database, where each element also has metadata that
-/// peers decode and merge.
+/// The bytes of a memory allowance that a stored element uses besides its own length in an available
+/// database, where each element also has metadata that peers decode and merge.
 pub const MERGED_ELEMENT_BYTES: usize = 192;
 
 /// Memory compaction moves allocations of up to this size. A larger allocation has pages of its own, so
@@ -81,7 +81,7 @@ impl Decode for Allowance {
     }
 }
 
-/// A charge has exceeded its allowance.
+/// A request has asked for more memory than its allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overdraft {
     /// The bytes that the request had asked for when it gave up.
@@ -101,7 +101,7 @@ impl fmt::Display for Overdraft {
     }
 }
 
-/// The allowance of one request, and the charges against it.
+/// The memory allowance of one request, and the bytes that have been charged against that allowance.
 #[derive(Debug)]
 pub struct Account {
     allowance: Allowance,
@@ -142,8 +142,9 @@ impl Account {
     }
 }
 
-/// Charges a request's account. Without an account, every charge succeeds. A refused charge stays on the
-/// account, so a loop that can't return an error may ignore it and call [`Meter::check`] afterwards.
+/// Counts a request's memory against the allowance in its account. Without an account, every charge succeeds.
+/// A refused charge stays on the account, so a loop that can't return an error may ignore it and call
+/// [`Meter::check`] afterwards.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Meter<'a>(Option<&'a Account>);
 
@@ -157,31 +158,31 @@ impl<'a> Meter<'a> {
         Self(account.as_ref())
     }
 
-    /// Whether there is an allowance. If not, a charge that takes time to compute can be skipped.
+    /// Whether the request has a memory allowance. If not, callers needn't compute the sizes to charge.
     #[inline]
     pub fn is_on(self) -> bool {
         self.0.is_some()
     }
 
-    /// Charges temporary data, or a part of the reply.
+    /// Charges temporary data, or a part of the reply, to the request's allowance of working memory.
     #[inline]
     pub fn charge_work(self, bytes: usize) -> Result<(), Overdraft> {
         self.0.map_or(Ok(()), |account| charge(&account.work_bytes, bytes, account.allowance.work_bytes))
     }
 
-    /// Charges a temporary collection of this many references or numbers.
+    /// Charges a temporary collection of this many references or numbers to the request's working memory.
     #[inline]
     pub fn charge_elements(self, count: usize) -> Result<(), Overdraft> {
         self.charge_work(count.saturating_mul(TEMPORARY_ELEMENT_BYTES))
     }
 
-    /// Charges a temporary copy of an element of this length.
+    /// Charges a temporary copy of an element of this length to the request's working memory.
     #[inline]
     pub fn charge_copy(self, length: usize) -> Result<(), Overdraft> {
         self.charge_work(length + TEMPORARY_ELEMENT_BYTES)
     }
 
-    /// Charges data that stays after the request.
+    /// Charges data that stays after the request to the request's allowance for memory growth.
     #[inline]
     pub fn charge_growth(self, bytes: usize) -> Result<(), Overdraft> {
         self.0.map_or(Ok(()), |account| charge(&account.growth_bytes, bytes, account.allowance.growth_bytes))
@@ -199,7 +200,7 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// The charge for one element that the request stores, besides the element's own bytes.
+    /// The bytes of the memory allowance that each stored element uses, besides the element's own length.
     pub fn element_bytes(self) -> usize {
         self.0.map_or(STORED_ELEMENT_BYTES, |account| account.element_bytes.get())
     }
@@ -210,7 +211,7 @@ impl<'a> Meter<'a> {
         self.0.into_iter().for_each(|account| account.element_bytes.set(MERGED_ELEMENT_BYTES));
     }
 
-    /// Fails if a charge was refused.
+    /// Fails if the request has exceeded its memory allowance, even if the caller ignored that error earlier.
     #[inline]
     pub fn check(self) -> Result<(), Overdraft> {
         self.charge_work(0).and_then(|()| self.charge_growth(0))

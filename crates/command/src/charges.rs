@@ -1,5 +1,5 @@
-//! Decides which commands need a memory meter, and computes the charges for values and elements that several
-//! families of commands share.
+//! Decides which commands need a meter, which counts a request's bytes against its memory allowance. Also
+//! computes the bytes that are charged for values and elements that several families of commands share.
 
 use crate::args::is;
 use crate::error::Error;
@@ -11,9 +11,9 @@ use base::database::{Database, Direction, Kind, Stream, StreamId, StringRef};
 use base::meter::{Meter, Overdraft, STORED_ELEMENT_BYTES};
 use std::borrow::Cow;
 
-/// The charge for each field name and each value of a stream entry.
+/// The bytes that a stream entry's field name or value counts for in a memory allowance, besides its length.
 const FIELD_BYTES: usize = 16;
-/// The charge for a pending entry, which is listed by its group and by its consumer.
+/// The bytes that a pending entry counts for in a memory allowance. Its group and its consumer both list it.
 pub(crate) const PENDING_ENTRY_BYTES: usize = 2 * STORED_ELEMENT_BYTES;
 
 /// Whether a command's arguments limit the size of its reply and of the data that it adds. Such a bounded
@@ -39,12 +39,12 @@ pub fn is_bounded(spec: &Spec, args: &[&[u8]]) -> bool {
     }
 }
 
-/// The bytes of a string in one piece. That may need a copy, which is charged to the meter.
+/// A string's bytes as one slice. That may need a copy, which is charged to the request's memory allowance.
 pub(crate) fn contiguous<'a>(value: StringRef<'a>, meter: Meter<'_>) -> Result<Cow<'a, [u8]>, Overdraft> {
     meter.charge_copy(value.len()).map(|()| value.bytes())
 }
 
-/// Charges the meter for the growth that a new value with these elements causes.
+/// Charges the size of a new value with these elements to the request's memory allowance, as growth.
 pub(crate) fn charge_stored<'a>(
     elements: impl Iterator<Item = &'a [u8]>,
     meter: Meter<'_>,
@@ -55,12 +55,13 @@ pub(crate) fn charge_stored<'a>(
     meter.charge_growth(elements.map(|element| element.len() + meter.element_bytes()).sum())
 }
 
-/// In an available database, charges the key's whole value, because the change sends that value to the peers.
+/// In an available database, charges the size of the key's whole value to the request's memory allowance, as
+/// growth. Even a small change, such as APPEND, sends the whole value to the peers.
 pub(crate) fn charge_rewrite(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
     if c.is_available { charge_value(c, key) } else { Ok(()) }
 }
 
-/// Charges the meter for the growth that a copy of a key's value causes.
+/// Charges the size of a copy of a key's value to the request's memory allowance, as growth.
 pub(crate) fn charge_value(c: &Context<'_>, key: &[u8]) -> Result<(), Error> {
     if c.meter.is_on() {
         c.meter.charge_growth(size_with(c.db, key, c.meter.element_bytes())?)?;

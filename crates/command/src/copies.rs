@@ -11,7 +11,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// Copies these elements, and charges the meter for the copies.
+    /// Copies these elements, and charges the copies to the request's memory allowance.
     pub(crate) fn of<'a>(
         mut elements: impl Iterator<Item = &'a [u8]>,
         meter: Meter<'_>,
@@ -20,7 +20,7 @@ impl Copies {
         elements.try_for_each(|element| copies.push(element, meter)).map(|()| copies)
     }
 
-    /// Charges the meter for a copy of `element`, and appends the copy.
+    /// Charges a copy of `element` to the request's memory allowance, and appends the copy.
     pub(crate) fn push(&mut self, element: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
         meter.charge_copy(element.len())?;
         self.bytes.extend_from_slice(element);

@@ -20,9 +20,9 @@ pub(crate) fn check_length(bytes: usize, meter: Meter<'_>) -> Result<(), Error> 
 /// A command handler. It either writes exactly one reply, or fails without having written or changed
 /// anything.
 ///
-/// A handler charges [`Context::meter`] before any allocation that its arguments don't limit, and a write
-/// makes all its charges before its first change. [`run`] charges the reply of a read, but a write must
-/// charge the stored data that it returns.
+/// A handler charges [`Context::meter`] for the memory of any allocation that its arguments don't limit,
+/// before it allocates. A write makes all its charges before its first change. [`run`] charges the reply of a
+/// read, but a write must charge the stored data that it returns.
 pub type Execute = fn(&mut Context<'_>) -> Result<(), Error>;
 
 /// All inputs and outputs of a handler. The handler is a deterministic function of these.

@@ -60,7 +60,7 @@ pub struct Extent {
 pub struct Object {
     /// The object's name, relative to the location.
     pub name: String,
-    /// The object's content, in pieces so that the node needn't copy the bytes.
+    /// The object's content, in several buffers so that the node needn't copy the bytes.
     pub pieces: Vec<Bytes>,
 }
 

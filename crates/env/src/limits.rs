@@ -3,8 +3,8 @@
 use crate::environment::Env;
 use base::meter::Allowance;
 
-/// An operation is split if it is larger than this many pieces. A smaller operation isn't worth the extra
-/// round, and a value of exactly 1 MiB is common.
+/// An operation is uploaded in pieces if it is larger than this many times `piece_bytes`. A smaller operation
+/// isn't worth the extra round, and a value of exactly 1 MiB is common.
 const UNSPLIT_PIECES_MAX: usize = 5;
 
 /// Memory of a process without data, with a margin.

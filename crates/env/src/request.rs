@@ -244,7 +244,7 @@ pub enum Waiter {
         transfer: u64,
         /// The position of the piece's upload in that transfer.
         position: u32,
-        /// The offset of the piece's end.
+        /// The offset in the upload at which the piece ends.
         end: u64,
     },
     /// The execution of a large write whose pieces have all arrived.

@@ -15,7 +15,7 @@ pub fn parse(text: &[u8]) -> Result<Json, BadJson> {
     parse_metered(text, Meter::NONE)
 }
 
-/// Parses a value, and charges its size as temporary data.
+/// Parses a value, and charges its size to the request's memory allowance as temporary data.
 pub fn parse_metered(text: &[u8], meter: Meter<'_>) -> Result<Json, BadJson> {
     parse_within(text, DOCUMENT_BYTES_MAX, meter)
 }

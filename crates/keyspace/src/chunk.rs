@@ -86,7 +86,7 @@ impl Writer {
         rdb::write_string_value(&mut self.bytes, record.value());
     }
 
-    /// Writes a key whose value is in a file, and leaves a hole that is later filled with the value.
+    /// Writes a key whose value is in a file. Only reserves the value's space (a `Hole`), to be filled later.
     pub(crate) fn hole(&mut self, database: DatabaseId, record: &Record, location: Location) {
         self.head(TAG_WHOLE, database, record);
         let offset = self.bytes.len();
@@ -159,7 +159,8 @@ impl Writer {
         self.bytes.extend_from_slice(record.key());
     }
 
-    /// The chunk without its checksum, and its holes; `None` if it has no items.
+    /// The chunk without its checksum, and the spaces reserved for values in files; `None` if it has no
+    /// items.
     pub(crate) fn finish(self) -> Option<(Vec<u8>, Vec<Hole>)> {
         self.has_items.then_some((self.bytes, self.holes))
     }

@@ -29,7 +29,7 @@ impl Budget {
         Self { left: budget_bytes, is_untouched: true }
     }
 
-    /// Charges an element of this length. Returns false if the budget was already used up.
+    /// Deducts an element from the bytes left for the part. Returns false if no bytes were left.
     pub(crate) fn take(&mut self, element_bytes: usize) -> bool {
         if self.left == 0 && !self.is_untouched {
             return false;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 const OTHER_VALUE: BadChunk = BadChunk("inconsistent parts of one key");
 
-/// Turns snapshot chunks into pieces of keys, and checks that each piece continues its key.
+/// Turns snapshot chunks into pieces of values, and checks that each piece continues its key's value.
 #[derive(Debug, Default)]
 pub struct PieceReader {
     /// The type of each incomplete value, and the offset at which its next piece must begin.
@@ -30,7 +30,7 @@ struct Span {
 }
 
 impl PieceReader {
-    /// Decodes the next chunk, and returns its pieces of the keys that `is_wanted` selects.
+    /// Decodes the next chunk, and returns the pieces of values in it, for the keys that `is_wanted` selects.
     pub fn read_chunk(
         &mut self,
         chunk: &[u8],

@@ -6,7 +6,7 @@
 //! nodes with the new version. For a value that is in a file, only the location is preserved.
 //!
 //! Long values are split, so that every chunk stays near its budget and is quick to write. A value that is in
-//! a file isn't split, because it is copied from that file and later read back in one piece.
+//! a file isn't split, because it is copied from that file and later read back as a whole.
 
 use crate::chunk::Writer;
 use crate::cold::snapshots::Hole;

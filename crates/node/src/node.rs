@@ -136,7 +136,7 @@ impl Node {
         self.available.available_digest(&mut self.raft)
     }
 
-    /// The number of clients' commands so far, by which the simulator charges for processing.
+    /// The number of clients' commands so far. The simulator derives an overloaded host's CPU time from it.
     pub fn commands(&self) -> u64 {
         self.env.counters().commands
     }

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use storage::Disk;
 
 impl<D: Disk> Survivors<D> {
-    /// Passes the RDB file to `output` in pieces. Returns the number of keys, and the number of streams whose
-    /// producers (of idempotent XADD) were left out. Keys that have expired by `now` are left out too.
+    /// Passes the RDB file to `output` in consecutive slices. Returns the number of keys, and the number of
+    /// streams whose producers (of idempotent XADD) were left out. Keys that have expired by `now` are left
+    /// out too.
     pub fn export(
         &self,
         plan: &Plan,

@@ -28,8 +28,8 @@ pub use plan::{AdoptedDatabase, Options, Plan};
 pub use survivors::Survivors;
 pub use transactions::{TornTransaction, Unchecked};
 
-/// A progress callback. It gets the group that is being read or written, and the size of the next piece in
-/// bytes.
+/// A progress callback. It gets the group that is being read or written, and the size of the next snapshot
+/// chunk or log entry in bytes.
 pub type Progress<'a> = &'a mut dyn FnMut(base::GroupId, u64);
 
 /// Known bugs, each of which the simulator's checker must find.

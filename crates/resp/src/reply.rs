@@ -21,8 +21,9 @@ pub enum Protocol {
 /// Enough for the type, the length and the line ends of one string.
 const FRAMING_BYTES: usize = 16;
 
-/// Appends replies to a connection's output. With a meter, it charges each element first. Once the meter has
-/// refused an element, the writer only counts the rest, and its caller must discard the incomplete reply.
+/// Appends replies to a connection's output. With a meter, the writer first charges each element to the
+/// request's memory allowance. Once the meter has refused an element, the writer only counts the rest, and
+/// its caller must discard the incomplete reply.
 #[derive(Debug)]
 pub struct Writer<'a> {
     to: &'a mut Vec<u8>,
@@ -36,7 +37,7 @@ impl<'a> Writer<'a> {
         Self { to, protocol, meter: Meter::NONE }
     }
 
-    /// Charges all further elements to `meter`.
+    /// Charges the bytes of all further elements to `meter`, which enforces the request's memory allowance.
     #[inline]
     pub fn set_meter(&mut self, meter: Meter<'a>) {
         self.meter = meter;
@@ -118,7 +119,7 @@ impl<'a> Writer<'a> {
         self.to.extend_from_slice(b"\r\n");
     }
 
-    /// A bulk string of `length` bytes, which come in pieces.
+    /// A bulk string of `length` bytes, which come as several slices.
     pub fn bulk_of_pieces<'p>(&mut self, length: usize, pieces: impl Iterator<Item = &'p [u8]>) {
         if !self.charge(length) {
             return;
@@ -280,7 +281,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Charges an element with this many bytes of content. Returns whether it may be written.
+    /// Charges an element with `bytes` of content to the memory allowance. Returns whether it may be written.
     #[inline]
     fn charge(&self, bytes: usize) -> bool {
         self.meter.charge_work(bytes + FRAMING_BYTES).is_ok()

@@ -7,8 +7,8 @@ use crate::numbers;
 use mlua::{Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
 use std::rc::Rc;
 
-/// Creates a library function. Each call checks the kill flag and is charged for its argument count. `body`
-/// must charge for any other work that grows with its input.
+/// Creates a library function. Each call checks the kill flag and charges the script's instruction budget for
+/// its argument count. `body` must charge that budget for any other work that grows with its input.
 pub(crate) fn metered<R: IntoLuaMulti>(
     lua: &Lua,
     meter: &Rc<Meter>,
@@ -44,12 +44,12 @@ pub(crate) struct Arguments<'a> {
 }
 
 impl Arguments<'_> {
-    /// Charges the budget.
+    /// Deducts `instructions` from the script's instruction budget.
     pub fn charge(&self, instructions: u64) -> Result<(), Error> {
         self.meter.charge(instructions).map_err(stop)
     }
 
-    /// Charges the budget for one pass over `bytes` bytes.
+    /// Charges the script's instruction budget for one pass over `bytes` bytes.
     pub fn charge_bytes(&self, bytes: usize) -> Result<(), Error> {
         self.charge((bytes / BYTES_PER_INSTRUCTION) as u64)
     }

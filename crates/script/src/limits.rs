@@ -150,7 +150,7 @@ impl Meter {
         reason
     }
 
-    /// Charges the budget, and checks the kill flag. Every other charge goes through here.
+    /// Deducts `instructions` from the script's budget, and checks the kill flag. Every charge calls this.
     pub fn charge(&self, instructions: u64) -> Result<(), StopReason> {
         if let Some(reason) = self.stopped.get() {
             return Err(reason);
@@ -196,7 +196,7 @@ impl Meter {
         self.compiling.set(self.compile_cost(bytes));
     }
 
-    /// Charges for one interval of the instruction hook.
+    /// Charges the script's instruction budget for one interval of the instruction hook.
     pub fn charge_interval(&self, lua: &Lua) -> Result<(), StopReason> {
         if self.short_scripts {
             // An operator is charged one interval at most (see `lua_user.h`). The heap's growth bounds the
@@ -248,12 +248,13 @@ impl Meter {
         converted
     }
 
-    /// Charges for reading or writing one value.
+    /// Charges the script's instruction budget for reading or writing one value.
     pub fn charge_value(&self) -> Result<(), StopReason> {
         self.charge(VALUE_COST)
     }
 
-    /// Charges for adding `by` bytes to a buffer, and checks its new `size` against the memory limit.
+    /// Charges the script's instruction budget for adding `by` bytes to a buffer, and checks the buffer's new
+    /// `size` against the memory limit.
     pub fn charge_growth(&self, size: usize, by: usize) -> Result<(), StopReason> {
         self.check_size(size)?;
         self.charge((by / BYTES_PER_INSTRUCTION) as u64 + 1)

@@ -259,14 +259,14 @@ fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T
         converted.push(arg);
     }
     let command: SmallVec<&[u8], 16> = converted.iter().map(CommandArg::bytes).collect();
-    // The host may copy the arguments, so charge for their size.
+    // The host may copy the arguments, so charge the instruction budget for their size.
     let bytes = command.iter().map(|arg| arg.len()).sum();
     args.meter.charge_growth(bytes, bytes).map_err(stop)?;
     Ok(use_command(&command))
 }
 
-/// Charges for copying the string arguments out of Lua's heap. One string may be passed thousands of times,
-/// so the copies can be far larger than the heap.
+/// Charges the script's instruction budget for copying the string arguments out of Lua's heap. One string may
+/// be passed thousands of times, so the copies can be far larger than the heap.
 fn charge_for_copying(args: &Arguments<'_>) -> mlua::Result<()> {
     let bytes = args.string_bytes();
     args.meter.charge_growth(bytes, bytes).map_err(stop)

@@ -271,7 +271,7 @@ impl Sandbox {
         let globals = lua.globals();
         let (shared_meter, shared_state) = (Rc::clone(meter), Rc::clone(execution));
         let inspect_error = lua.create_function(move |lua, value: Value| {
-            // Charge for the message's length, because `error` and `assert` have copied it.
+            // The message's length costs instructions, because `error` and `assert` have copied it.
             let bytes = value.as_string().map_or(0, |message| message.as_bytes().len());
             if shared_meter.charge(ERROR_COST + (bytes / BYTES_PER_INSTRUCTION) as u64).is_err() {
                 return Ok((true, value));
@@ -285,7 +285,7 @@ impl Sandbox {
             }
         })?;
         let shared_meter = Rc::clone(meter);
-        // Lua restarts the hook's instruction count in each coroutine, so charge one interval up front.
+        // Lua restarts the hook's count in each coroutine, so deduct one interval of instructions up front.
         let charge_coroutine =
             lua.create_function(move |_, ()| shared_meter.charge(u64::from(HOOK_INTERVAL)).map_err(stop))?;
         let of = |table: &str, name: &str| -> mlua::Result<Value> {

@@ -21,7 +21,7 @@ use std::cmp::Ordering;
 /// How many values a function may return at once: more don't fit on Lua's stack.
 pub(crate) const VALUES_MAX: usize = 7000;
 
-/// Compares two strings bytewise, and charges for the part up to their first difference.
+/// Compares two strings bytewise. The bytes up to the first difference count against the instruction budget.
 fn compare(meter: &Meter, left: &[u8], right: &[u8]) -> mlua::Result<Ordering> {
     let blocks = left.chunks(COPIED_BYTES_PER_INSTRUCTION).zip(right.chunks(COPIED_BYTES_PER_INSTRUCTION));
     for (left, right) in blocks {

@@ -1,4 +1,4 @@
-//! A task: a piece of a search that needs nothing but its own data, and so can run on any thread.
+//! A task: a part of a search that needs nothing but its own data, and so can run on any thread.
 //!
 //! A task's cost isn't known beforehand. So the task is first tried on the engine's thread with a small
 //! budget, and moves to another thread if the budget runs out. There the task starts again, but keeps the

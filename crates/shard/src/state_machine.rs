@@ -92,7 +92,7 @@ pub struct StateMachine {
     fences: Fences,
     /// The oldest mapping epoch that each swapped database accepts.
     mapping: mapping::MappingFences,
-    /// The pieces of large operations.
+    /// The large operations that are arriving in pieces, and haven't been executed yet.
     uploads: uploads::Uploads,
     /// The CRDT state of available databases. Only in the local group.
     available: Option<Box<CrdtState>>,

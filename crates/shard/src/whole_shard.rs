@@ -75,8 +75,9 @@ pub(crate) fn admit_listing(
     false
 }
 
-/// Charges the meter for the key names that KEYS or SCAN would copy, without copying them. The gateway of a
-/// KEYS holds the parts of all `shards` together, so each name is charged once per shard.
+/// Charges the request's memory allowance for the key names that KEYS or SCAN would copy, without copying
+/// them. The gateway of a KEYS holds the parts of all `shards` together, so each name is charged once per
+/// shard.
 fn charge_listing(
     invocation: &Invocation<'_>,
     db: &dyn Database,

@@ -401,7 +401,8 @@ impl Workspace {
         let grown_bytes = self.execution.grown_bytes;
         let account = self.layout.allowance.map(Account::new);
         let meter = Meter::of(&account);
-        // Charge the growth of the earlier commands again. This can't fail, because it was allowed before.
+        // The memory that earlier commands have added counts against this command's allowance too. This can't
+        // fail, because that growth was allowed before.
         _ = meter.charge_growth(grown_bytes);
         let mut db = RecordingView {
             view: self.execution.keyspace.database(database, self.execution.now),

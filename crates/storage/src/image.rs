@@ -19,7 +19,7 @@ pub struct Image<F> {
     window: RefCell<Window>,
 }
 
-/// The piece that was read last.
+/// The range of the segment's bytes that was read last.
 #[derive(Debug, Default)]
 struct Window {
     start: usize,

@@ -1,5 +1,5 @@
 //! Collects every readable entry and manifest during a replay. The index stops at a group's first corrupt
-//! record, since a replica must not serve with a hole in its log. `sihai recover` also needs the later
+//! record, since a replica must not serve with a gap in its log. `sihai recover` also needs the later
 //! records.
 
 use crate::index::Location;

@@ -17,7 +17,7 @@ pub trait Pages: Debug {
 /// A borrowed string. Ranges may reach past its end, and are cut off there.
 #[derive(Clone, Copy, Debug)]
 pub enum StringRef<'a> {
-    /// A string in one piece.
+    /// A string in one contiguous slice.
     Contiguous(&'a [u8]),
     /// A string in several pages.
     Paged(&'a dyn Pages),
@@ -45,7 +45,7 @@ impl<'a> StringRef<'a> {
         self.pieces(offset..usize::MAX).next().map(|piece| piece[0])
     }
 
-    /// The bytes of a range, in pieces that aren't empty.
+    /// The bytes of a range, as slices that aren't empty.
     #[inline]
     pub fn pieces(self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let (mut at, end) = (range.start, range.end.min(self.len()));

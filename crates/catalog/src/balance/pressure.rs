@@ -1,6 +1,6 @@
 //! The balancer under memory pressure. The nodes must then fill evenly, because the first full node limits
-//! the cluster's capacity. If no shard is small enough to even two nodes out, a shard is halved until a piece
-//! is small enough.
+//! the cluster's capacity. If no shard is small enough to even two nodes out, a shard is halved until one of
+//! the resulting shards is small enough.
 
 use super::moves::Loads;
 use super::splits::{is_allowed, replicas_per_engine, shard_count, shards_wanted};
@@ -50,7 +50,7 @@ pub(super) fn split(catalog: &Catalog, measured: &Measurements, thresholds: &Thr
     } else {
         LARGE_SHARE
     };
-    // If pieces that can't be halved again are small and still don't fit, the targets are as good as full.
+    // If shards that can't be halved again are small and still don't fit, the targets are as good as full.
     let is_indivisible = |it: &&Move| {
         let (shard, source) = (&measured.shards[&it.shard], &measured.nodes[&it.from]);
         shard.cut.is_none() && loads.improves(**it) && shard.bytes <= source.capacity_bytes / LARGE_SHARE

@@ -261,7 +261,8 @@ fn hgetdel(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Charges the values of the fields that a write returns, or copies to change their expiry times.
+/// Charges the values of these fields to the request's memory allowance. A write returns the values, or
+/// copies them to change their expiry times.
 fn charge_values(c: &Context<'_>, fields: &[&[u8]]) -> Result<(), Error> {
     let Some(hash) = c.db.hash(c.args[1])?.filter(|_| c.meter.is_on()) else { return Ok(()) };
     let values = fields.iter().filter_map(|field| hash.get(field, c.db.now()));

@@ -156,8 +156,8 @@ fn add_item(db: &mut dyn Database, key: &[u8], item: &[u8]) -> Result<bool, Erro
     }
 }
 
-/// Charges the meter for the layers that the command's filter would gain from this many new items. A missing
-/// filter would be created with `options`.
+/// Charges the request's memory allowance for the layers that the command's filter would gain from this many
+/// new items. A missing filter would be created with `options`.
 fn charge_layers(c: &Context<'_>, options: Option<FilterOptions>, items: usize) -> Result<(), Error> {
     if !c.meter.is_on() {
         return Ok(());

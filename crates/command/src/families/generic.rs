@@ -172,7 +172,7 @@ fn renamenx(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) -> Result<(), Error> {
-    // RENAME is allowed when memory is full, so only this charge limits the growth from longer names.
+    // RENAME is allowed when memory is full, so only the request's allowance limits growth by longer names.
     c.meter.charge_growth(to.len().saturating_sub(from.len()))?;
     charge_rewrite(c, from)?;
     let before = c.overwritten_kind(to);
@@ -223,7 +223,8 @@ fn copy(c: &mut Context<'_>) -> Result<(), Error> {
     };
     let (into, before) =
         (other_db.unwrap_or(c.database), other_db.map_or_else(|| c.overwritten_kind(to), |_| None));
-    // Charge the whole value: the copy shares the source's memory only until either is changed or reloaded.
+    // The whole value counts against the memory allowance: the copy shares the source's memory only until
+    // either is changed or reloaded.
     if options.replace || !taken {
         charge_value(c, from)?;
     }

@@ -62,8 +62,8 @@ fn sketch(c: &Context<'_>, key: &[u8]) -> Result<Option<Sketch>, Error> {
     c.db.string(key)?.map(|value| c.meter.within(|| Sketch::read(&contiguous(value, c.meter)?))).transpose()
 }
 
-/// Stores a sketch, and charges the meter for its growth: a few bytes of arguments can add 12 kB. In an
-/// available database the whole sketch is charged, because all of it is sent to the peers.
+/// Stores a sketch, and charges its growth to the request's memory allowance: a few bytes of arguments can
+/// add 12 kB. In an available database the whole sketch is charged, because all of it is sent to the peers.
 fn store(c: &mut Context<'_>, key: &[u8], sketch: &Sketch) -> Result<(), Error> {
     if c.meter.is_on() {
         let replaced = c.db.string(key)?.filter(|_| !c.is_available).map_or(0, |old| old.len());

@@ -127,7 +127,7 @@ pub(super) fn write_string(reply: &mut Writer<'_>, value: Option<StringRef<'_>>)
     }
 }
 
-/// Charges and writes the value that a write returns.
+/// Writes a key's old value into a write's reply, and charges that copy to the request's memory allowance.
 fn write_old_string(
     reply: &mut Writer<'_>,
     value: Option<StringRef<'_>>,

@@ -36,7 +36,7 @@ impl RateLimit {
         }
     }
 
-    /// Takes back the charge for an attempt that didn't fail. Earlier failures stay.
+    /// Stops counting a login attempt as a failure, because the attempt didn't fail. Earlier failures stay.
     pub(super) fn refund(&mut self, address: IpAddr) {
         if let Some(clear_at) = self.0.get_mut(&network_of(address)) {
             *clear_at -= FORGIVEN_AFTER;

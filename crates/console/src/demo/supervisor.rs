@@ -45,7 +45,7 @@ pub enum Action {
     Kill(u32),
     /// Stops a node's process with SIGSTOP.
     Pause(u32),
-    /// Resumes a paused node, or restarts a killed one on its data.
+    /// Resumes a node's process that the demo has paused, or restarts a killed process on its data.
     Start(u32),
     /// Cuts the link between two nodes. It stays cut across pauses and restarts.
     Cut(u32, u32),

@@ -232,7 +232,7 @@ impl Coordinator {
         let since = members.iter().map(|member| member.since).min().unwrap_or(io.env.now());
         let since = io.env.final_step_start(since);
         // A pipeline that may stop halfway needs no undo log. It may stop only if nothing is queued behind
-        // it, because the queued pieces would overtake its remaining commands.
+        // it, because the queued pieces of the pipeline would overtake its remaining commands.
         let is_pipeline = queued.is_empty()
             && raft.may_grant(io.env)
             && matches!(&members[..], [member] if member.pipeline().is_some_and(Pipeline::is_divisible_anywhere));

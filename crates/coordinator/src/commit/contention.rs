@@ -23,7 +23,7 @@ const KEYS_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 128;
 
 /// Under contention, a transaction takes about this many rounds. So dividing a pipeline pays only if that
-/// yields fewer pieces than this.
+/// yields fewer separate commits than this.
 pub(crate) const CONTENDED_ROUNDS: usize = 8;
 
 /// A batch that merely queues for locks should get them within this time plus `LOCK_WAIT_ROUND_TRIPS`.

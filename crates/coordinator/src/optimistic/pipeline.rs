@@ -88,7 +88,7 @@ impl PendingPipeline {
         )));
     }
 
-    /// The pieces that must be committed after the pipeline's steps.
+    /// The later pieces of a divided pipeline, which must be committed after the pipeline's steps.
     pub(super) fn into_later(self) -> VecDeque<BatchedTxn> {
         self.later
     }
@@ -112,8 +112,8 @@ fn is_short_and_mixed(run: &Run) -> bool {
     has_few_pieces(kinds)
 }
 
-/// Whether requests form at least two pieces, but fewer than `CONTENDED_ROUNDS`. `kinds` says for each
-/// request whether it is optimistic.
+/// Whether a pipeline has at least two stretches of requests of one kind, but fewer than `CONTENDED_ROUNDS`.
+/// `kinds` says for each request whether it is optimistic.
 fn has_few_pieces(kinds: impl Iterator<Item = bool>) -> bool {
     let mut last = None;
     (2..CONTENDED_ROUNDS).contains(&kinds.filter(|kind| last.replace(*kind) != Some(*kind)).count())
@@ -139,7 +139,7 @@ impl Coordinator {
         is_empty
     }
 
-    /// Queues the requests as steps. The `later` pieces are committed after them.
+    /// Queues the requests as steps. The `later` pieces of the pipeline are committed after these steps.
     pub(crate) fn start_optimistic_pipeline(
         &mut self,
         env: &mut Env,

@@ -104,7 +104,7 @@ impl Connections {
         self.stats.record_rejected(spec);
     }
 
-    /// Records the statistics of one command of an EXEC whose reply is built in one piece.
+    /// Records the statistics of one command of an EXEC whose reply is built all at once.
     pub(crate) fn record_queued(&mut self, exec: ReplyTicket, spec: &'static Spec, reply: &[u8]) {
         let (clock, now) = (self.clock, self.now);
         count_error(&mut self.errors, reply);

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 /// holds.
 #[derive(Debug, Default)]
 pub(super) struct SharedOutput {
-    /// The pieces for the next flush, and their total size.
+    /// The buffers of output for the next flush, and their total size.
     pieces: Vec<Bytes>,
     piece_bytes: usize,
     /// The bytes of all output that has gone to the driver.
@@ -36,7 +36,8 @@ impl SharedOutput {
         self.message_bytes
     }
 
-    /// Takes the pieces for the driver. `own_bytes` is the size of `Client::output`, which follows them.
+    /// Takes the queued buffers for the driver. `own_bytes` is the size of `Client::output`, which follows
+    /// them.
     #[inline]
     pub(super) fn take_pieces(&mut self, own_bytes: usize) -> Vec<Bytes> {
         self.flushed_bytes += (std::mem::take(&mut self.piece_bytes) + own_bytes) as u64;

@@ -1,6 +1,7 @@
 //! Cold values in snapshots. For each value that is in a file, the snapshot's walk leaves a *hole* in the
-//! chunk, and records the hole as the value's second place. Another thread fills the holes. When a snapshot
-//! is loaded, eligible values stay in its file, and their records get only locations.
+//! chunk: reserved space, into which another thread later copies the value. The hole's file and address
+//! become a second *place* from which the value can be read. When a snapshot is loaded, eligible values stay
+//! in its file, and their records get only locations.
 //!
 //! Invariant: after the walk, every location has a place in the snapshot, or in a spill file that was begun
 //! after the snapshot.
@@ -22,11 +23,11 @@ pub(crate) struct Hole {
     pub(crate) offset: usize,
 }
 
-/// A chunk that may have holes.
+/// A snapshot chunk that may have holes: space reserved for values that must still be read from files.
 #[derive(Debug)]
 pub struct OpenChunk {
     bytes: Vec<u8>,
-    /// The load of the values that fill the holes, and the offset of each hole.
+    /// The load of the values that the chunk still lacks, and the offset of each value's reserved space.
     holes: Option<(Load, Vec<usize>)>,
 }
 
@@ -38,12 +39,13 @@ impl From<Vec<u8>> for OpenChunk {
 }
 
 impl OpenChunk {
-    /// The load of the values that fill the chunk's holes, if there are holes.
+    /// The load that reads the chunk's missing values from their files; `None` if the chunk lacks no value.
     pub fn load_mut(&mut self) -> Option<&mut Load> {
         self.holes.as_mut().map(|(load, _)| load)
     }
 
-    /// Fills the holes, whose values must have been read, and takes the complete chunk.
+    /// Copies the missing values into the chunk, and takes the complete chunk. The values must have been
+    /// read.
     pub fn finish(&mut self) -> Vec<u8> {
         let mut chunk = std::mem::take(&mut self.bytes);
         if let Some((load, offsets)) = &self.holes {
@@ -71,8 +73,9 @@ impl Keyspace {
         }
     }
 
-    /// Like [`Keyspace::next_chunk`], but the chunk may have holes. If values will later be read from this
-    /// snapshot, `target` gives the snapshot's file and the chunk's number.
+    /// Like [`Keyspace::next_chunk`], but the chunk has only reserved space for values that are in files. If
+    /// values will later be read from this snapshot, `target` gives the snapshot's file and the chunk's
+    /// number.
     pub fn next_open_chunk(
         &mut self,
         budget_bytes: usize,
@@ -98,8 +101,10 @@ impl Keyspace {
         Some(OpenChunk { bytes, holes: Some((load, holes.iter().map(|hole| hole.offset).collect())) })
     }
 
-    /// Records a hole as a place of its key's value, unless the value has changed. The hole may belong to a
-    /// preserved record, whose value is still current if only the key's TTL has changed.
+    /// Records that a key's value can also be read at `place`, the address in the new snapshot at which
+    /// `hole` reserves space for the value. Does nothing if the value has changed since the snapshot began. A
+    /// change of only the key's TTL doesn't count: the snapshot then has the old TTL, but still the current
+    /// value.
     fn add_place(&mut self, hole: &Hole, place: Place) -> Option<()> {
         let (store, cache) = (self.store(hole.database)?, self.cache.as_ref()?);
         let record =

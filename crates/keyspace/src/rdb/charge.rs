@@ -18,7 +18,8 @@ type CountElements = fn(&[u8]) -> usize;
 /// bytes in a dump.
 const STREAM_METADATA_BYTES_MIN: usize = 16;
 
-/// Charges the value in a dump of any known version as growth, and its decoded form as work.
+/// Charges the value in a dump of any known version to the request's memory allowance. The stored value
+/// counts as growth, and its decoded form as working memory.
 pub fn charge_dump(dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
     if let Some((version, typed)) = split_footer(dump) {
         _ = without_key_metadata(version, typed).map(|mut typed| charge_value(version, &mut typed, meter));
@@ -26,7 +27,7 @@ pub fn charge_dump(dump: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
     meter.check()
 }
 
-/// Charges the string at the front of some bytes of a dump, as `charge_dump` would.
+/// Charges the string at the front of `from` to the request's memory allowance, as `charge_dump` would.
 pub fn charge_first_string(mut from: &[u8], meter: Meter<'_>) -> Result<(), Overdraft> {
     charge_string(&mut from, |_| 1, meter);
     meter.check()
@@ -98,7 +99,7 @@ fn charge_value(version: u16, from: &mut &[u8], meter: Meter<'_>) -> Option<()> 
     })
 }
 
-/// Charges a stream's entries, and then its groups and producers.
+/// Charges a stream's entries, and then its groups and producers, to the request's memory allowance.
 fn charge_stream(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
     for _ in 0..read_number(from).ok()? {
         charge_string(from, |_| 0, meter)?;
@@ -109,7 +110,7 @@ fn charge_stream(from: &mut &[u8], meter: Meter<'_>) -> Option<()> {
     charge(from.len() + from.len() / STREAM_METADATA_BYTES_MIN * meter.element_bytes(), meter)
 }
 
-/// Takes a string from the front, and charges its bytes and the elements that are packed into it.
+/// Takes a string from the front, and charges its bytes and packed elements to the memory allowance.
 fn charge_string<'a>(from: &mut &'a [u8], count: CountElements, meter: Meter<'_>) -> Option<Cow<'a, [u8]>> {
     let unpacked_bytes = compressed_length(from).unwrap_or(0);
     charge(unpacked_bytes, meter)?;
@@ -118,7 +119,7 @@ fn charge_string<'a>(from: &mut &'a [u8], count: CountElements, meter: Meter<'_>
     Some(string)
 }
 
-/// Charges a part of the value, and the decoded form that is in memory beside it.
+/// Charges `bytes` of the value to the memory allowance as growth, and half as much for their decoded form.
 fn charge(bytes: usize, meter: Meter<'_>) -> Option<()> {
     meter.charge_growth(bytes).and_then(|()| meter.charge_work(bytes / 2)).ok()
 }

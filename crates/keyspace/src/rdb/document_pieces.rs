@@ -5,7 +5,7 @@
 
 use base::database::documents::{Json, Number};
 
-/// Children that a piece adds to the end of an array or an object.
+/// Children that a piece of a large JSON document adds to the end of an array or an object.
 #[derive(Debug)]
 pub(crate) struct Addition<'a> {
     /// The depth of the container. The root has depth 1, its last child has depth 2, and so on.
@@ -20,7 +20,7 @@ impl<'a> Addition<'a> {
         Json::Array([Json::Number(Number::unsigned(depth as u64))].into_iter().chain(items).collect())
     }
 
-    /// Reads a later piece. Returns `None` if the piece has another form.
+    /// Reads a document's piece other than the first. Returns `None` if the piece has another form.
     pub(crate) fn of_piece(piece: &'a Json) -> Option<Self> {
         let Json::Array(all) = piece else { return None };
         let [Json::Number(Number::Integer(depth @ 1..)), items @ ..] = &all[..] else { return None };
@@ -90,7 +90,7 @@ impl DocumentText {
         Some(text)
     }
 
-    /// The text that follows the last piece.
+    /// The text that follows the document's last piece.
     pub(crate) fn end(&self) -> Vec<u8> {
         self.closers.iter().rev().copied().collect()
     }

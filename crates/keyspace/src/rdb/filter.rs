@@ -116,7 +116,8 @@ pub(super) fn write(to: &mut Vec<u8>, FilterPart { info, offset, bits }: &Filter
     module::write_end(to);
 }
 
-/// Appends the stretch of Redis's module value that holds this piece's bits. No piece may be empty.
+/// Appends the stretch of Redis's module value that holds the bits of one piece of a filter. No piece may be
+/// empty.
 pub(super) fn write_piece(to: &mut Vec<u8>, FilterPart { info, offset, bits }: &FilterPart) {
     let (start, end) = (*offset, offset + bits.len() as u64);
     if start == 0 {

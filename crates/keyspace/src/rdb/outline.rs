@@ -32,7 +32,7 @@ pub(super) struct StreamOutline {
 }
 
 impl Outline {
-    /// Counts the next piece.
+    /// Adds the next piece of the value to the counts.
     pub fn add(&mut self, piece: &Value) {
         let length = match piece {
             Value::String(bytes) => bytes.len(),

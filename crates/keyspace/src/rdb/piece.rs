@@ -22,7 +22,7 @@ pub struct Piece<T> {
 }
 
 impl<T> Piece<T> {
-    /// The only piece of an item.
+    /// A whole item, as a piece that is both its first and its last.
     pub fn whole(item: T) -> Self {
         Self { item, is_first: true, is_last: true }
     }

@@ -12,7 +12,7 @@ use super::value::{StreamValue, Value};
 use super::{BadValue, types};
 use base::database::streams::StreamInfo;
 
-/// A piece ends with the element at which it reaches this many encoded bytes.
+/// A piece of a large value ends with the element at which it reaches this many encoded bytes.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The state of a value between two of its pieces.
@@ -64,7 +64,7 @@ impl PieceDecoder {
         Ok(Some(Self { encoding, left: read_number(from)? }))
     }
 
-    /// Takes the next piece. Also returns the decoder for the rest of the value, unless the value is
+    /// Takes the value's next piece. Also returns the decoder for the rest of the value, unless the value is
     /// complete.
     pub(super) fn read(mut self, from: &mut &[u8]) -> Result<(Value, Option<Self>), BadValue> {
         let piece = match self.encoding {
@@ -127,7 +127,7 @@ impl PieceDecoder {
         Ok((Value::Stream(piece), Some(self)))
     }
 
-    /// Takes the elements of one piece with `read`.
+    /// Takes the elements of one piece of the value with `read`.
     fn some<'a, T>(
         &mut self,
         from: &mut &'a [u8],

@@ -167,7 +167,7 @@ impl<'a> Elements<'a> {
         usize::try_from(self.integer()?).map_err(|_| BadValue::Malformed("a stream with a count below zero"))
     }
 
-    /// Appends the next element to `packed`, and charges it to `budget`.
+    /// Appends the next element to `packed`, and deducts the appended bytes from `budget`.
     fn pack(&mut self, packed: &mut Vec<u8>, budget: &mut usize) -> Result<(), BadValue> {
         pack(self.next()?, packed, budget)
     }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub struct PieceEncoder {
     version: u16,
     outline: Outline,
-    /// The outline of the pieces written so far.
+    /// The outline of the part of the value that has been written so far.
     written: Outline,
     stream: StreamEncoder,
     document: DocumentText,
@@ -49,12 +49,13 @@ impl PieceEncoder {
         Self { version, outline, written, stream, document }
     }
 
-    /// The approximate memory of the data that is held back until later pieces.
+    /// The approximate memory of the data that is held back until later pieces of the value.
     pub fn held_bytes(&self) -> usize {
         self.stream.recorded_bytes + self.stream.group.as_ref().map_or(0, |group| group.held_bytes)
     }
 
-    /// Whether the written pieces add up to the outline. If not after the last piece, the file is corrupt.
+    /// Whether the written pieces add up to the value's outline. If they don't after the last piece, the file
+    /// is corrupt.
     pub fn is_complete(&self) -> bool {
         self.written == self.outline
     }
@@ -86,7 +87,7 @@ impl PieceEncoder {
         kind
     }
 
-    /// Appends the elements of the next piece.
+    /// Appends the elements of the value's next piece.
     pub(super) fn write(&mut self, to: &mut Vec<u8>, piece: &Value, is_last: bool) {
         self.written.add(piece);
         match piece {

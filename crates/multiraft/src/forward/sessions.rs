@@ -38,7 +38,7 @@ impl MultiRaft {
         self.dirty_forwarders.insert(group);
     }
 
-    /// Sends the queued forwarded requests of groups whose leader is known, with the pieces that are due.
+    /// Sends the queued forwarded requests of groups whose leader is known, and the due pieces of uploads.
     pub fn flush_forwarders(&mut self, io: &mut Io) {
         self.flush_uploads(io);
         for group in std::mem::take(&mut self.dirty_forwarders) {

@@ -26,8 +26,8 @@ const WORK_BYTES_MIN: u32 = 4 << 10;
 /// The shards divide `1 / SMALL_PART` of the room evenly.
 const SMALL_PART: usize = 4;
 
-/// A claim ends this long after its overdraft. The gateway might not repeat the request, or repeat it in
-/// pieces.
+/// A claim ends this long after its overdraft. The gateway might not repeat the request, or repeat it as
+/// several smaller requests.
 const CLAIM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An entry loses its reservation after this time even if it isn't applied, since its group may have lost its

@@ -129,9 +129,10 @@ impl MultiRaft {
         // A capacity above the room is due to inherited data, which must not be evicted.
         let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
         let Memory { catch_up, limits, resident, .. } = &self.shared.memory;
-        // A paused node must hold its own keys and a peer's keys at once, so all nodes shrink. A cache that
-        // can't evict every key doesn't shrink: it might not get below the lower capacity, and would refuse
-        // writes.
+        // A node that reports `MergePaused` lacks the memory to merge the writes that it has missed. The
+        // merge needs room for that node's own keys and a peer's keys at once, so all nodes halve their
+        // caches. A cache that can't evict every key doesn't shrink: it might not get below the lower
+        // capacity, and would refuse writes.
         let is_paused = |node| env.faults_of(node).contains(&Fault::MergePaused);
         if !limits.policy.volatile && env.active_peers().chain([env.me()]).any(is_paused) {
             return Some(capacity_bytes / 2);

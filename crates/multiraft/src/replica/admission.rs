@@ -195,8 +195,9 @@ impl Replica {
         op.commands().iter().map(|it| self.gap_bytes_of(it.spec, it.database, &it.args)).max().unwrap_or(0)
     }
 
-    /// The padding that the leader must make room for before it logs an operation. Under a grant, the meter
-    /// charges the padding instead, so that a command which doesn't fit fails alone and evicts nothing.
+    /// The padding of SETBIT or SETRANGE that the leader must make room for before it logs an operation. If
+    /// the entry carries a memory allowance (a grant), the padding counts against that allowance instead, so
+    /// that a command which doesn't fit fails alone and evicts nothing.
     pub(crate) fn unmetered_gap_bytes(&mut self, cx: &Context, op: &Op<'_>) -> u64 {
         let bytes = self.gap_bytes(op);
         if bytes > 0 && cx.shared.may_grant(cx.env) && self.least_allowance(cx).is_some() { 0 } else { bytes }

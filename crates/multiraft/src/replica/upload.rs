@@ -1,6 +1,6 @@
-//! The leader's side of uploads. To the leader, pieces are ordinary writes. An operation or a Prepare that
-//! refers to an upload is checked as if it contained the upload's content. The leader's state has that
-//! content, because the gateway sends the reference only after all pieces were applied.
+//! The leader's side of uploads. To the leader, the pieces of a large write are ordinary writes. An operation
+//! or a Prepare that refers to an upload is checked as if it contained the upload's content. The leader's
+//! state has that content, because the gateway sends the reference only after all pieces were applied.
 
 use super::Replica;
 use crate::shared::Context;

@@ -27,14 +27,15 @@ use twophase::Part;
 
 mod sender;
 
-/// The most pieces in flight to a leader on another node. They must leave room in the forwarding window.
+/// The most upload pieces in flight to a leader on another node. They must leave room in the forwarding
+/// window.
 const FORWARDED_PIECES_MAX: usize = 3;
 
-/// The most pieces in flight to a leader on this node.
+/// The most upload pieces in flight to a leader on this node.
 const LOCAL_PIECES_MAX: usize = 8;
 
-/// The most pieces in flight to all groups together, since they may end up in one disk write. Each group may
-/// always have one piece in flight.
+/// The most upload pieces in flight to all groups together, since they may end up in one disk write. Each
+/// group may always have one piece in flight.
 const PIECES_MAX: usize = 16;
 
 /// An upload under locks has priority for this long. After that, it shares the link with the other uploads.
@@ -98,7 +99,7 @@ impl Transfer {
     }
 }
 
-/// The pieces on their way to one group.
+/// The upload pieces on their way to one group.
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
     in_flight: usize,
@@ -239,7 +240,7 @@ impl MultiRaft {
         id
     }
 
-    /// Submits the writes that are due: discards, the last steps of complete transfers, and pieces.
+    /// Submits the writes that are due: discards, the last steps of complete transfers, and upload pieces.
     #[inline]
     pub(crate) fn flush_uploads(&mut self, io: &mut Io) {
         if !std::mem::take(&mut self.uploads.is_due) {
@@ -318,8 +319,8 @@ impl MultiRaft {
         }
     }
 
-    /// Handles the outcome of the piece that ends at `end`. Submits nothing, because the requests that a
-    /// former leader hands back must be forwarded first.
+    /// Handles the outcome of the upload's piece that ends at offset `end`. Submits nothing, because the
+    /// requests that a former leader hands back must be forwarded first.
     pub(crate) fn handle_piece_outcome(
         &mut self,
         io: &mut Io,

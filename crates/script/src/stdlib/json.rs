@@ -48,7 +48,8 @@ impl Default for Settings {
 /// A hard limit on nesting, whatever the settings are: the encoder and decoder recurse on the native stack.
 const DEPTH_MAX: i64 = 1000;
 
-/// Strings are escaped in chunks of this size, with a charge after each, because the output can grow sixfold.
+/// Strings are escaped in chunks of this size, because the output can grow sixfold. The script's limits are
+/// checked after each chunk.
 const ESCAPE_CHUNK_BYTES: usize = 4096;
 
 /// The table `cjson`.

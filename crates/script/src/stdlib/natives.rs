@@ -1,6 +1,6 @@
 //! Lua's own C functions whose work grows with their input. The instruction hook sees such a call as one
-//! instruction, so each is wrapped: the wrapper charges the budget, checks the kill flag and the ranges that
-//! the C code doesn't, and then calls the original.
+//! instruction, so each is wrapped: the wrapper charges the script's instruction budget, checks the kill flag
+//! and the ranges that the C code doesn't, and then calls the original.
 //!
 //! The wrappers are Rust, not Lua, because a tail call to a Lua function drops the caller's frame, and with
 //! it the line that an error names. The C functions left unwrapped do constant work, or as much as an
@@ -34,7 +34,8 @@ const UNINTERRUPTED_SORT_MAX: usize = 10_000;
 /// The longest array that an interpreter for short scripts sorts without interruption.
 const SHORT_SCRIPT_SORT_MAX: usize = 200;
 
-/// An array with a longer string is sorted with a comparator that charges for the bytes that it compares.
+/// An array with a longer string is sorted with a comparator that charges the script's instruction budget for
+/// the bytes that it compares.
 const SHORT_STRING_BYTES_MAX: usize = 256;
 
 /// Wraps `string.upper` and the others that build a string.
@@ -224,7 +225,7 @@ pub(crate) fn tonumber(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Function> {
     })
 }
 
-/// Charges for the source and the name that `loadstring` is about to compile.
+/// Charges the instruction budget for the source and the name that `loadstring` is about to compile.
 pub(crate) fn before_compiling(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Function> {
     metered(lua, meter, "loadstring", |args| {
         let bytes = args.text(1)?.as_bytes().len();
@@ -279,15 +280,15 @@ fn wrap<R: mlua::IntoLuaMulti>(
     add(lua, library, meter, name, move |args| wrapper(args, &native))
 }
 
-/// Calls a function that builds its result by copying strings, and charges for the result's length. The
-/// length isn't known in advance, but the memory limit bounds it.
+/// Calls a function that builds its result by copying strings, and charges the script's instruction budget
+/// for the result's length. The length isn't known in advance, but the memory limit bounds it.
 fn copying(args: &Arguments<'_>, native: &Function) -> mlua::Result<LuaString> {
     let result: LuaString = forward(args, native)?;
     args.charge((result.as_bytes().len() / COPIED_BYTES_PER_INSTRUCTION) as u64)?;
     Ok(result)
 }
 
-/// Charges for moving `count` elements by one place.
+/// Charges the script's instruction budget for moving `count` elements by one place.
 fn shift(args: &Arguments<'_>, count: i64) -> mlua::Result<()> {
     args.check(count <= SHIFT_MAX, 2, "position out of bounds")?;
     args.charge((count.max(0) / MOVES_PER_INSTRUCTION) as u64)

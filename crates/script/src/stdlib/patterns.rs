@@ -1,6 +1,6 @@
 //! Metered reimplementations of `string.find`, `match`, `gmatch` and `gsub`. Lua's own functions can take
 //! exponential time on a short string, where no hook interrupts them, and can recurse without bound. The
-//! reimplementations charge for every step and limit their depth.
+//! reimplementations charge every step to the script's instruction budget, and limit their depth.
 
 use crate::arguments::{Arguments, metered, type_name};
 use crate::error::{ScriptError, raise, stop};

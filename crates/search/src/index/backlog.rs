@@ -77,7 +77,7 @@ struct Change {
     done: usize,
     bytes_left: usize,
     doomed_bytes: u64,
-    /// The size of the new text's finished pieces, if the text changes.
+    /// The size of the part of the new text that is already indexed, if the text changes.
     size: Option<TextSize>,
 }
 
@@ -225,7 +225,8 @@ impl Index {
         Ok(())
     }
 
-    /// Indexes the next piece of the backlog, and returns the cost; `None` if the backlog is empty.
+    /// Indexes the next piece of a changed document in the backlog, and returns the cost; `None` if the
+    /// backlog is empty.
     pub(crate) fn backlog_step(&mut self) -> Option<usize> {
         let mut change = self.backlog.current.take().or_else(|| self.begin_change())?;
         let Some(piece) = change.pieces.get(change.done) else {

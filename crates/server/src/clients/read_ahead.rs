@@ -73,7 +73,7 @@ pub(super) fn window_bytes() -> usize {
 /// One client's input that has been read from the socket, but not yet passed to the node.
 pub(super) struct ReadAhead {
     budget: &'static Budget,
-    /// The buffered input. An empty piece marks the end of the input.
+    /// The buffered input. An empty buffer marks the end of the input.
     pieces: VecDeque<Bytes>,
     bytes: usize,
     /// The start of the client's last turn.

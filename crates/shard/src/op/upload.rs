@@ -26,7 +26,7 @@ pub struct UploadId {
 /// A step of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UploadOp<'a> {
-    /// Adds a piece. The reply is the number of bytes received so far, as a little-endian `u64`.
+    /// Adds a piece to an upload. The reply is the number of bytes received so far, as a little-endian `u64`.
     Piece(Piece<'a>),
     /// Executes the operation that the complete upload holds.
     Execute(UploadId),

@@ -76,8 +76,9 @@ impl Fork {
         self.run();
     }
 
-    /// Charges the memory that the fork has spent to its operation, and returns whether the memory fits. If
-    /// the operation is rejected, this must not be called, because other replicas haven't run the operation.
+    /// Charges the memory that the fork has used to its operation's allowance, and returns whether the memory
+    /// fits. If the operation is rejected, this must not be called, because other replicas haven't run the
+    /// operation.
     fn charge(&self, execution: Execution<'_>) -> bool {
         execution.spending.zip(self.spending.as_ref()).into_iter().for_each(|(own, fork)| own.adopt(fork));
         !execution.is_overdrawn()

@@ -195,8 +195,8 @@ impl Upload {
         }
     }
 
-    /// Whether no piece has come for too long. The difference is absolute, because the local group's time can
-    /// be set back.
+    /// Whether no piece of the upload has come for too long. The difference is absolute, because the local
+    /// group's time can be set back.
     fn is_abandoned(&self, now: UnixMillis) -> bool {
         now.0.abs_diff(self.active_at.0) > ABANDONED_AFTER_MS
     }
@@ -209,7 +209,7 @@ impl StateMachine {
         &self.uploads
     }
 
-    /// Applies a piece or a discard, and appends its reply to `self.reply`.
+    /// Applies a piece of an upload, or the discard of an upload, and appends its reply to `self.reply`.
     pub(super) fn run_upload_op(&mut self, op: &UploadOp<'_>) {
         match (&self.state, op) {
             (State::Shard(_), UploadOp::Piece(piece)) => {

@@ -1,5 +1,6 @@
-//! A value on its way to a cluster. A large value arrives in pieces, and waits in a temporary file, from
-//! which it can be read again whenever an attempt to send it has failed.
+//! A value on its way to a cluster. A large value arrives in *pieces*, each of which is a `Value` with some
+//! of the elements. The pieces wait in a temporary file, from which they can be read again whenever an
+//! attempt to send the value has failed.
 
 use crate::temporary;
 use base::UnixMillis;
@@ -9,7 +10,8 @@ use keyspace::rdb::{Value, read_typed, write_typed};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-/// The pieces of a value stay in memory up to this size. A larger value is also too large for one command.
+/// A value that arrives in pieces stays in memory up to this total size. A larger value is also too large for
+/// one command.
 pub(crate) const WHOLE_BYTES_MAX: usize = 1 << 20;
 /// The bytes that each element counts for besides its data. A node with a memory cap also limits the number
 /// of elements in a request.
@@ -44,7 +46,8 @@ enum SpooledPiece {
         offset: u64,
         length: usize,
     },
-    /// A piece that couldn't be written to the file. It stays in memory, where the value may well fit.
+    /// A piece of the value that couldn't be written to the file. It stays in memory, where the value may
+    /// well fit.
     InMemory(Box<Value>),
 }
 
@@ -68,7 +71,7 @@ impl HeldValue {
         Self::Spooled(spooled)
     }
 
-    /// Calls `visit` with each piece in order, until it fails.
+    /// Calls `visit` with each piece of the value in order, until `visit` fails.
     pub fn visit<E: From<String>>(&self, mut visit: impl FnMut(&Value) -> Result<(), E>) -> Result<(), E> {
         match self {
             Self::Whole(value) => visit(value),
@@ -78,7 +81,7 @@ impl HeldValue {
         }
     }
 
-    /// A copy of the first piece.
+    /// A copy of the value's first piece.
     pub fn first_piece(&self) -> Result<Value, String> {
         match self {
             Self::Whole(value) => Ok(value.clone()),
@@ -184,7 +187,7 @@ impl SpooledValue {
     }
 }
 
-/// The approximate size of a value or a piece.
+/// The approximate size of `value`, which is a whole value or one part of a large value.
 fn approximate_bytes(value: &Value) -> usize {
     let sum = |lengths: &mut dyn Iterator<Item = usize>| {
         lengths.map(|length| length + ELEMENT_BYTES).sum::<usize>()
@@ -205,7 +208,9 @@ fn approximate_bytes(value: &Value) -> usize {
     }
 }
 
-/// The length of the longest element of a value or a piece. A memory cap limits a document like one element.
+/// The length of the longest element in `value`, which is a whole value or one part of a large value. A node
+/// with a memory cap limits the size of a single element, and applies that limit to a whole JSON document
+/// too. So a document counts as one element here. Strings and Bloom filters count as 0.
 pub(super) fn longest_element(value: &Value) -> usize {
     let longest = match value {
         Value::String(_) | Value::Bloom(_) => None,

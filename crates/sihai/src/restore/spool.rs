@@ -13,7 +13,7 @@ use std::os::unix::fs::FileExt;
 pub(super) struct FileSpool {
     file: File,
     length: u64,
-    /// The offset and length of each group's pieces.
+    /// The offset and length of each range of log entries in the file, by group.
     pieces: BTreeMap<GroupId, Vec<(u64, usize)>>,
 }
 

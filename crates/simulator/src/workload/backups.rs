@@ -14,7 +14,7 @@ const REPLY_MAX: u64 = 30_000 * MILLI;
 pub struct Backups {
     is_started: bool,
     is_reading: bool,
-    /// The pieces of the object that is being read.
+    /// The bytes received so far of the backup object that is being read.
     object: Vec<u8>,
 }
 

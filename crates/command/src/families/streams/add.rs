@@ -175,7 +175,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Charges the meter for the list of ids that trimming with DELREF or ACKED needs.
+/// Charges the request's memory allowance for the list of ids that trimming with DELREF or ACKED needs.
 fn charge_trim(c: &Context<'_>, key: &[u8], options: &Options<'_>) -> Result<(), Error> {
     if !c.meter.is_on() || matches!(options.references, None | Some(References::Keep)) {
         return Ok(());

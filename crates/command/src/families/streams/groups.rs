@@ -150,8 +150,8 @@ pub(super) fn delete_consumer(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Charges the meter for a consumer if it is new. Commands that create a consumer implicitly are allowed when
-/// memory is full, so only this charge limits them.
+/// Charges a new consumer to the request's memory allowance. Commands that create a consumer implicitly are
+/// allowed when memory is full, so only the allowance limits them.
 pub(super) fn charge_consumer(
     stream: &dyn Stream,
     group: &[u8],

@@ -172,7 +172,8 @@ pub(super) fn expect<'a>(c: &'a Context<'_>, key: &[u8]) -> Result<&'a dyn Strea
     c.db.stream(key)?.ok_or(Error::NoSuchKey)
 }
 
-/// Charges an entry that a write returns. A deleted entry counts as one element.
+/// Charges an entry that a write returns to the request's memory allowance. A deleted entry counts as one
+/// empty element.
 pub(super) fn charge_entry(stream: &dyn Stream, id: StreamId, meter: Meter<'_>) -> Result<(), Overdraft> {
     let mut bytes = 0;
     stream.walk(id, Direction::Forward, &mut |found, fields| {

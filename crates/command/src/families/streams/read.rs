@@ -445,7 +445,8 @@ fn redeliver_pending(
     Ok(true)
 }
 
-/// Charges the entries that XREADGROUP may deliver, and the pending entries that they become.
+/// Charges the request's memory allowance for the entries that XREADGROUP may deliver, and the pending
+/// entries that they become.
 fn charge_reads(
     c: &Context<'_>,
     reads: &[(&[u8], GroupRead)],

@@ -1,5 +1,5 @@
-//! Cuts a pipeline into pieces, which are committed one after the other. The client asked for order, not for
-//! atomicity, so no request may fail or starve because of another.
+//! Cuts a pipeline into *pieces*: shorter pipelines, which are committed one after the other. The client
+//! asked for order, not for atomicity, so no request may fail or starve because of another.
 
 use super::{Pipeline, Request};
 use crate::commit::contention::CONTENDED_ROUNDS;
@@ -119,7 +119,7 @@ impl Pipeline {
         pieces.remove(0)
     }
 
-    /// Moves each request to the piece that `piece_of` chooses, given its position.
+    /// Moves each request to the piece of the pipeline that `piece_of` chooses for the request's position.
     fn partition(self, mut piece_of: impl FnMut(usize, &Request) -> usize) -> Vec<Self> {
         let (mut pieces, mut parts) = (Vec::new(), self.commands.parts());
         for (position, request) in self.requests.into_iter().enumerate() {

@@ -124,7 +124,7 @@ impl Frontend<'_> {
         let bytes = (client.input.len() + client.transaction.bytes()) as u64;
         admission.small_input.resize(&mut client.share.small_input, 0);
         // A small request that has overflowed into `Class::Input` stays there. Otherwise all requests would
-        // be read in pieces, and none would be completed.
+        // be read only in part, and none would be completed.
         let reserved = client.share.input.amount();
         let has_overflowed = reserved > 0 && !self.env.is_large_read(reserved);
         let has_room = admission.small_input.has_room() && !has_overflowed;

@@ -37,7 +37,7 @@ pub(super) struct Converter {
 struct Incomplete {
     first_chunk: u32,
     outline: Outline,
-    /// The pieces so far, unless they have become too large.
+    /// The part of the value that has been read so far, unless it has become too large.
     held: Option<Value>,
     held_bytes: usize,
 }
@@ -50,7 +50,7 @@ struct Counted {
     outline: Outline,
     next_chunk: u32,
     reader: PieceReader,
-    /// Created at the first piece.
+    /// Created when the second pass reads the value's first piece.
     encoder: Option<PieceEncoder>,
 }
 
@@ -121,7 +121,8 @@ impl Converter {
         Ok(())
     }
 
-    /// Counts a piece in the first pass. Returns the whole key if the piece completes a value held in memory.
+    /// Counts a piece of a value in the first pass. Returns the whole key if that piece completes a value
+    /// that is held in memory.
     fn count(&mut self, piece: Piece<AssembledKey>, select: Select<'_>) -> Option<AssembledKey> {
         let Piece { item: mut key, is_first, is_last } = piece;
         let name = (key.database, key.key.clone());

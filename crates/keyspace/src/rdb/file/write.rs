@@ -149,7 +149,7 @@ impl Writer {
         Ok(encoder)
     }
 
-    /// Writes the next piece of the key that `encoder` belongs to.
+    /// Writes the next piece of the large value that `encoder` belongs to.
     pub fn piece(&mut self, encoder: &mut PieceEncoder, piece: &Value, is_last: bool) {
         encoder.write(&mut self.bytes, piece, is_last);
     }

@@ -21,13 +21,13 @@ pub(super) struct Sender {
     header: Bytes,
     body: Bytes,
     grows: bool,
-    /// The offset of the next piece.
+    /// The offset in the upload at which the next piece begins.
     sent: usize,
     /// The bytes that the shard had at the last reply. `received_max` is the most that the shard ever had.
     received: usize,
     received_max: usize,
     in_flight: usize,
-    /// Whether a piece was lost, so that later pieces would have no effect.
+    /// Whether a piece of the upload was lost, so that later pieces would have no effect.
     has_gap: bool,
     needs_keep_alive: bool,
     /// The turn of the last piece, which was sent at `sent_at`. Turns count from 1.
@@ -35,7 +35,7 @@ pub(super) struct Sender {
     sent_at: Time,
 }
 
-/// A piece that doesn't borrow its sender.
+/// A piece of an upload, in a form that doesn't borrow the upload's sender.
 pub(super) struct OwnedPiece {
     empty: Piece<'static>,
     bytes: Bytes,
@@ -72,12 +72,12 @@ impl Sender {
         self.turn
     }
 
-    /// Whether the shard may have a piece.
+    /// Whether the shard may have received a piece of the upload.
     pub(super) fn has_begun(&self) -> bool {
         self.turn > 0
     }
 
-    /// Whether the shard has taken a piece.
+    /// Whether the shard has taken a piece of the upload.
     pub(super) fn has_progressed(&self) -> bool {
         self.received_max > 0
     }
@@ -93,12 +93,12 @@ impl Sender {
         self.has_arrived() && self.in_flight == 0
     }
 
-    /// Whether a piece should be sent.
+    /// Whether a piece of the upload should be sent.
     pub(super) fn has_piece(&self) -> bool {
         !self.has_gap && (self.sent < self.total_bytes() || self.needs_keep_alive)
     }
 
-    /// The next piece.
+    /// Takes the upload's next piece, and counts that piece as in flight.
     pub(super) fn take_piece(&mut self, env: &Env, turn: u64) -> OwnedPiece {
         let offset = self.sent;
         let mut bytes = match offset.checked_sub(self.header.len()) {
@@ -114,8 +114,8 @@ impl Sender {
         OwnedPiece { empty, bytes }
     }
 
-    /// Handles the reply to the piece that ends at `end`. `received` is the number of bytes that the shard
-    /// has, if known. Returns whether the upload has made progress.
+    /// Handles the reply to the upload's piece that ends at offset `end`. `received` is the number of bytes
+    /// that the shard has, if known. Returns whether the upload has made progress.
     pub(super) fn handle_reply(&mut self, end: usize, received: Option<usize>) -> bool {
         self.in_flight -= 1;
         self.has_gap |= received.is_none_or(|received| received < end);

@@ -148,7 +148,8 @@ impl StreamPlan {
     }
 }
 
-/// Lists the items of consecutive pieces, without the groups and consumers that a piece repeats.
+/// Lists the items of a large stream's consecutive pieces, without the groups and consumers that a piece
+/// repeats.
 #[derive(Default)]
 struct GroupItems {
     group: Option<Vec<u8>>,

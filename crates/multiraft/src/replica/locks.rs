@@ -77,9 +77,13 @@ impl Replica {
         }
     }
 
-    /// Whether the locks allow the leader to expire or evict a key.
+    /// Whether the locks allow the leader to expire or evict a key. The leader judges the key by the applied
+    /// state, so a lock counts until its release is applied: the transaction may yet be rolled back.
     pub(crate) fn may_remove_key(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.txns.lock_free || self.txns.participant.allows_write(self.machine.txns(), database, Some(key))
+        let (participant, table) = (&self.txns.participant, self.machine.txns());
+        self.txns.lock_free
+            || table.allows(database, Some(key), Mode::Exclusive)
+                && participant.allows_write(table, database, Some(key))
     }
 
     /// Whether this replica leads, and a long script keeps others from writing a key.

@@ -1,6 +1,6 @@
 //! Local databases on several nodes, and the memory limits of single databases.
 
-use crate::common::{Connection, World, assert_replies};
+use crate::common::{Connection, World, assert_replies, converse, pipeline, receive_line};
 use base::Duration;
 
 /// Writes values of 1 kB, and returns how many were accepted and the last reply.
@@ -189,4 +189,32 @@ fn expired_keys_do_not_fill_a_database_for_an_absent_node() {
     world.isolate(3);
     world.run_for(Duration::from_secs(12));
     assert_eq!(fill(&mut world, cache, "", 100).0, 100);
+}
+
+#[test]
+fn a_ttl_that_is_rolled_back_does_not_make_its_key_evictable() {
+    let mut world = World::cluster(3);
+    world.run_for(Duration::from_secs(10));
+    let (list, watched) = (world.key_led_by(1), world.key_led_by(2));
+    let [writer, transaction] = [1, 3].map(|node| world.connect(node));
+    converse(&mut world, writer, &format!("RPUSH {list} {}", vec!["v".repeat(100); 50].join(" ")));
+    converse(&mut world, writer, &format!("RPUSH {watched} 1 2"));
+    let limit = "DATABASE SET 0 MAXMEMORY 1000 MAXMEMORY-POLICY volatile-random";
+    assert_eq!(converse(&mut world, writer, limit), "+OK");
+    converse(&mut world, transaction, &format!("WATCH {watched}"));
+    converse(&mut world, writer, &format!("LPOP {watched}"));
+
+    // One log entry holds a pop and the Prepare, so the rollback leaves the list's revision unchanged.
+    (1..=2).for_each(|node| world.member(node).paused = true);
+    world.send(writer, &pipeline(&format!("LPOP {list}")));
+    world.send(transaction, &pipeline(&format!("MULTI; EXPIRE {list} 1000; EXPIRE {watched} 1000; EXEC")));
+    // The list has its TTL before the other shard refuses the transaction.
+    for node in 1..=2 {
+        world.run_until_idle();
+        world.member(node).paused = false;
+    }
+    assert_eq!(receive_line(&mut world, transaction), "+OK *-1");
+    world.run_for(Duration::from_secs(1));
+    world.take(writer);
+    assert_eq!(converse(&mut world, writer, &format!("LLEN {list}; TTL {list}")), ":49 :-1");
 }

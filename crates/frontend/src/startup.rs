@@ -131,6 +131,11 @@ impl Frontend<'_> {
         // This period exceeds the wait for leaders, after which even a node without a quorum serves.
         let is_early = now.since(self.state.startup.started) <= self.env.silence_timeout() * 3;
         if (is_setup && now.since(since) < HOLD_TIMEOUT) || (is_early && is_diagnostic(args)) {
+            // The commands behind the held command get their full request timeout. WATCH itself goes on to
+            // wait for a shard, so its time here counts against its timeout.
+            if !command::resolve(args).is_ok_and(|spec| spec.id == id::WATCH) {
+                client.restart_timeout(now);
+            }
             client.suspend();
             self.state.startup.held.insert(client.id(), since);
             return false;
@@ -163,8 +168,6 @@ impl Frontend<'_> {
         let now = self.env.now();
         self.state.startup.held.retain(|id, _| {
             let Some(connection) = self.connections.find(*id) else { return false };
-            // The commands behind the held command get their full request timeout.
-            self.connections.get(connection).into_iter().for_each(|client| client.restart_timeout(now));
             self.connections.resume(connection);
             true
         });

@@ -1,7 +1,9 @@
 //! Versions detect every change of a key: also of one that is missing, and after a restore.
 
 use crate::common::{World, config, converse, pipeline, receive_line};
+use base::Duration;
 use node::Config;
+use node::wire::PeerMessage;
 
 /// Transactions on one shard, on several, read-only, and optimistic.
 const BODIES: [&str; 4] = ["SET {k}t 1", "MSET a 1 b 1", "EXISTS a b", "EVAL return·redis.call('GET','k') 0"];
@@ -116,4 +118,24 @@ fn a_forwarded_pipeline_gets_a_revision_for_each_write() {
     let revisions =
         Vec::from_iter(replies.lines().filter_map(|it| it.strip_prefix(':')?.parse::<u64>().ok()));
     assert!(revisions.len() == 4 && revisions.is_sorted_by(|one, next| one < next), "{replies}");
+}
+
+#[test]
+fn a_watch_that_a_starting_node_holds_is_answered_within_its_request_timeout() {
+    let mut world = World::cluster_with(3, Config { request_timeout: Duration::from_secs(3), ..config() });
+    world.crash(1);
+    world.run_for(Duration::from_secs(5));
+    world.restart(1);
+    world.isolate(1);
+    let client = world.connect(1);
+    world.send(client, &pipeline("WATCH missing"));
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.take(client), "");
+    // The node finishes its start, but the leader never gets the watch.
+    world.holds = Some(|_, message| matches!(message, PeerMessage::Request(it) if !it.group.is_meta()));
+    world.heal();
+    world.run_for(Duration::from_millis(2_100));
+    let reply = world.take(client);
+    assert!(!world.status(1).loading);
+    assert!(reply.starts_with("-TRYAGAIN"), "{reply:?}");
 }

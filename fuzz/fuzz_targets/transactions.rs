@@ -145,7 +145,6 @@ impl World {
                     ticket: self.ticket,
                     parts,
                     is_costly: self.ticket % 2 == 0,
-                    can_defer: true,
                     can_validate: true,
                     deadline,
                 });

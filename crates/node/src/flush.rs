@@ -104,6 +104,7 @@ impl Node {
             self.frontend().handle_new_shards();
         }
         self.check_version();
+        self.end_hold_request();
         self.tick_decommission();
     }
 }

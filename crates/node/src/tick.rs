@@ -40,7 +40,9 @@ impl Node {
             self.tick_comparison();
         }
         self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));
-        self.available.tick(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
+        if !self.env.awaits_upgrade() {
+            self.available.tick(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
+        }
         let (is_starting, has_available) =
             (self.frontend.is_loading(), self.available.can_serve_available(&self.env));
         let io = &mut Io::new(&mut self.env, &mut self.connections);
@@ -49,6 +51,7 @@ impl Node {
         self.coordinator.tick(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         self.frontend().handle_coordinator_events();
         self.frontend().tick();
+        self.end_hold_request();
         self.frontend().handle_coordinator_events();
         self.was_member = self.was_member
             || (self.raft.serves_clients(&self.env, self.env.me())

@@ -60,19 +60,24 @@ impl Node {
         }
     }
 
-    /// Sets the hold that [`Config::hold_cluster_version`](crate::Config) asks for. The hold is set only
-    /// once, so that an operator can lift it.
+    /// Proposes the hold that [`Config::hold_cluster_version`](crate::Config) asks for.
     fn request_hold(&mut self) {
-        // During startup the catalog may be replaying a hold that has since been lifted.
-        let Some(catalog) = self.raft.catalog().filter(|_| self.frontend.is_catalog_current()) else {
-            return;
-        };
-        if is_held(catalog) {
-            self.env.config_mut().hold_cluster_version = false;
-        } else if self.raft.leader_of(&self.env, GroupId::META).is_some()
+        if self.frontend.is_catalog_current()
+            && self.raft.leader_of(&self.env, GroupId::META).is_some()
             && !self.raft.is_forwarding(GroupId::META)
         {
             self.change_catalog(&CatalogCommand::Set { key: VERSION_HOLD.into(), value: "yes".into() });
+        }
+    }
+
+    /// Stops asking for the hold as soon as the catalog has it, so that an operator can lift the hold.
+    pub(crate) fn end_hold_request(&mut self) {
+        // During startup the catalog may be replaying a hold that has since been lifted.
+        if self.env.config().hold_cluster_version
+            && self.frontend.is_catalog_current()
+            && self.raft.catalog().is_some_and(is_held)
+        {
+            self.env.config_mut().hold_cluster_version = false;
         }
     }
 }

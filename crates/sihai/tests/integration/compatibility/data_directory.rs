@@ -96,10 +96,18 @@ fn a_held_data_directory_of_0_3_0_is_served_once_the_hold_is_lifted() {
     wait_for("the obstacle", || {
         binary.run(&["status", &address]).out.contains("the hold is on").then_some(())
     });
-    let mut client = node.client();
-    succeed(&mut client, &format!("AUTH {PASSWORD}"));
-    assert_eq!(error_code(&call(&mut client, "GET key")).as_deref(), Some("LOADING"));
-    succeed(&mut client, "CONFIG SET cluster-version-hold no");
+    // An engine that is still starting would set the hold again.
+    let mut clients = Vec::from_iter((node.ports.client..).take(ENGINES.into()).map(|port| {
+        wait_for("the engine knows the hold", || {
+            let mut client = Client::try_connect(port).ok()?;
+            let is_known = client.try_call(&["AUTH", PASSWORD]).ok()? == ok()
+                && texts(&call(&mut client, "CONFIG GET cluster-version-hold"))[1] == "yes";
+            is_known.then_some(client)
+        })
+    }));
+    let client = &mut clients[0];
+    assert_eq!(error_code(&call(client, "GET key")).as_deref(), Some("LOADING"));
+    succeed(client, "CONFIG SET cluster-version-hold no");
     node.wait_ready();
     assert_contents(&node, Release::V0_3_0);
 }

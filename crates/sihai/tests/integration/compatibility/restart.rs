@@ -65,7 +65,7 @@ fn check_upgrade(release: Release) {
     wait_for("a leader of the meta group", || {
         (call(&mut nodes[0].client(), "CONFIG SET cluster-version-hold no") == ok()).then_some(())
     });
-    new.succeed(&["node", "remove", "3", &addr(&nodes[0])]);
+    new.succeed(&["node", "remove", "3", "--force", &addr(&nodes[0])]);
     nodes[..2].iter_mut().for_each(Node::wait_ready);
     assert_written(&nodes[1], "mixed");
     succeed(&mut nodes[0].client(), "MSET {a}key after {b}key after");

@@ -1,5 +1,5 @@
-//! Writes that are split over several log entries. The pieces are small here; `system-tests/large` has the real
-//! sizes.
+//! Writes that are split over several log entries. The pieces are small here; `system-tests/large` has the
+//! real sizes.
 
 use crate::common::{Connection, World, config, receive, request};
 use base::{Duration, GroupId, NodeId, Rng};

@@ -128,7 +128,8 @@ pub fn reported_names(binary: &Binary, is_complete: impl Fn(&Names) -> bool) -> 
     let mut names = Names::new();
     binary.succeed(&["backup", "start", &dir.at("backup"), &addr(&nodes[0])]);
     reply_fields(&mut nodes[0].client(), &mut names);
-    succeed(&mut client, "CONFIG SET attached-replica-databases 17");
+    // Release 0.4.0 refuses this setting, and doesn't need it.
+    call(&mut client, "CONFIG SET attached-replica-databases 17");
     let mut replica = nodes[0].client();
     succeed(&mut replica, "REPLCONF listening-port 6380 capa eof capa psync2");
     replica.send(&request(&["PSYNC", "?", "-1"])).expect("it is open");

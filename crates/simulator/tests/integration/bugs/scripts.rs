@@ -336,6 +336,11 @@ pub fn pause_the_leader_with_replies_in_flight(world: &mut Cluster) {
 /// resumes. The clients are quiet meanwhile, because a read waits behind any write that the leader can't
 /// commit, and would then never show a stale value.
 pub fn read_from_a_leader_after_its_pause(world: &mut Cluster) {
+    read_after_a_pause(world, 0);
+}
+
+/// Pauses the leader and this many followers, cuts them off, and reads through the last of them afterwards.
+fn read_after_a_pause(world: &mut Cluster, followers: usize) {
     let call =
         |world: &mut Cluster, host, command: String| world.open_session(host, &["SELECT 12".into(), command]);
     delay_messages(world, 20);
@@ -343,22 +348,27 @@ pub fn read_from_a_leader_after_its_pause(world: &mut Cluster) {
     for round in 0..4 {
         run_for(world, 2_000);
         let Some(leader) = wait_for(world, leader) else { break };
-        call(world, leader, "SET probe old".into());
+        let hosts = world.settings().hosts;
+        let side = Vec::from_iter((0..=followers).map(|nth| (leader + nth) % hosts));
+        let reader = side[followers];
+        call(world, reader, "SET probe old".into());
         run_for(world, 100 + 13 * round);
         let resumes_at = world.now() + 3 * SECOND;
-        world.start_fault(Fault::Pause(vec![leader], false), 3 * SECOND);
+        world.start_fault(Fault::Pause(side.clone(), false), 3 * SECOND);
         if !world.settings().config.lease_reads {
             // Both clocks stand still. A jump of the wall clock would make the leader log the time first.
-            world.start_fault(Fault::WallClock(leader, -3_000), 3_400 * MILLI);
+            for host in &side {
+                world.start_fault(Fault::WallClock(*host, -3_000), 3_400 * MILLI);
+            }
         }
         run_for(world, 45);
-        world.start_fault(Fault::Partition { side: vec![leader], both: true, breaks: false }, 3_400 * MILLI);
+        world.start_fault(Fault::Partition { side, both: true, breaks: false }, 3_400 * MILLI);
         run_for(world, 1_500);
         let is_written =
-            call(world, (leader + 1) % 3, "SET probe new".into()).is_some_and(|it| it.error().is_none());
+            call(world, (reader + 1) % hosts, "SET probe new".into()).is_some_and(|it| it.error().is_none());
         world.run_until(resumes_at.max(world.now()) + MILLI);
         if is_written
-            && call(world, leader, "GET probe".into()).is_some_and(|it| it.as_bytes() == Some(b"old"))
+            && call(world, reader, "GET probe".into()).is_some_and(|it| it.as_bytes() == Some(b"old"))
         {
             return world
                 .report(Violation::new("linearizability", "a former leader has served a stale value"));
@@ -367,18 +377,12 @@ pub fn read_from_a_leader_after_its_pause(world: &mut Cluster) {
     world.workload.is_quiet = false;
 }
 
-/// The leader and one follower are cut off from three other voters, and the leader misses their election.
+/// The leader and one follower are cut off from three other voters, and both miss their election.
 pub fn pause_the_leader_of_five_beside_one_follower(world: &mut Cluster) {
     run_for(world, 2_000);
     world.start_fault(Fault::Operation(0, "CONFIG SET replication-factor 5".into()), MILLI);
     run_for(world, 4_000);
-    for round in 0..6 {
-        let Some(leader) = wait_for(world, leader) else { return };
-        let side = vec![leader, (leader + 1 + round % 4) % 5];
-        world.start_fault(Fault::Pause(vec![leader], false), 1_200 * MILLI);
-        world.start_fault(Fault::Partition { side, both: true, breaks: false }, 1_900 * MILLI);
-        run_for(world, 3_000);
-    }
+    read_after_a_pause(world, 1);
 }
 
 /// A flush's gateway is killed at ever later moments, one of which falls between the keys and the indexes.

@@ -58,9 +58,15 @@ def jobs_with_large_results(trial: Trial) -> None:
 
     def status_after(name: str, function: str) -> dict[bytes, object]:
         trial.ask("JOB", "START", name, function, "MATCH", "key-*")
-        trial.ask("JOB", "WAIT", name, PATIENCE_S // 2)
-        fields = trial.ask("JOB", "STATUS", name)
-        return dict(zip(fields[::2], fields[1::2], strict=True))
+        # A job that writes gigabytes takes as long as the machine needs, but must never stand still.
+        seen = None
+        while True:
+            trial.ask("JOB", "WAIT", name, PATIENCE_S // 2)
+            fields = trial.ask("JOB", "STATUS", name)
+            status = dict(zip(fields[::2], fields[1::2], strict=True))
+            if status[b"state"] != b"running" or status[b"seen"] == seen:
+                return status
+            seen = status[b"seen"]
 
     for name in ("first", "second", "third"):
         expect("the state of a job that collects all values", status_after(name, "collect")[b"state"], b"paused")

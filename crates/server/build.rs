@@ -1,4 +1,4 @@
-//! Compiles mimalloc from the source in `libmimalloc-sys`, with two flags that its features don't offer. That
+//! Compiles mimalloc from the source in `libmimalloc-sys`, with flags that its features don't offer. That
 //! crate takes flags only from the environment, which `cargo install` doesn't set.
 //!
 //! Under `ulimit -d`, mimalloc maps each of its pages on its own (see `src/allocator.rs`). By default it asks
@@ -17,6 +17,9 @@ fn main() {
         .define("MI_NO_ALIGNED_HINT", "1")
         // Otherwise every page outside an arena would need its own 256 MiB of addresses.
         .define("MI_FREE_USE_PAGEMAP", "1")
+        // By default only whole runs of 2 MiB are released. The pages that compaction frees are scattered, so
+        // they would stay resident, and a capped node would refuse writes for good (`growing-documents`).
+        .define("MI_DEFAULT_ALLOW_THP", "1")
         // The other flags are those of `libmimalloc-sys`.
         .define("MI_DEBUG", "0")
         .define("NDEBUG", "1")

@@ -24,6 +24,11 @@
 //! - A disk request is reported as complete only after the store has completed it.
 //! - No message of a peer reaches the node before the peer has passed the handshake.
 //! - Once `logging::stop_on_panic` has run, a panic stops the process, unless it happens on the HTTP thread.
+#![deny(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a closed pipe would panic: use `client::output`"
+)]
 
 /// CPU affinity on two-core machines.
 #[cfg(target_os = "linux")]

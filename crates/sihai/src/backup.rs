@@ -23,6 +23,7 @@ use self::arguments::Backup;
 use crate::Exit;
 use backup::inventory::{Inventory, Listed};
 use client::human::printable;
+use client::outln;
 use std::time::Duration;
 
 /// How long a node may take to reply. A node's check of a backup location takes up to 20 s.
@@ -55,6 +56,6 @@ fn print_omissions(inventory: &Inventory) -> bool {
     let omissions: Vec<String> = fulls
         .flat_map(|full| full.omitted.iter().map(|it| format!("{} leaves out {it}", full.name)))
         .collect();
-    omissions.iter().for_each(|omission| println!("{}", printable(omission)));
+    omissions.iter().for_each(|omission| outln!("{}", printable(omission)));
     omissions.is_empty()
 }

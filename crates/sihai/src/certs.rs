@@ -1,9 +1,9 @@
 //! `sihai certs`: a private CA, and certificates that it signs. An existing CA is reused, and never replaced.
 
 use clap::{Args, ValueEnum};
-use client::files;
 use client::tls::pem::{self, PemFile};
 use client::tls::{Verifier, format_date};
+use client::{files, outln};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -88,8 +88,8 @@ pub fn run(arguments: &Certs) -> Result<(), String> {
     if ca.existing().is_none() {
         let key = arguments.curve.generate()?;
         ca.write(&ca_params(&key).self_signed(&key).map_err(failed)?, &key)?;
-        println!("{}: a new CA, for every node and client", ca.cert.display());
-        println!("{}: signs further certificates; keep it off the nodes", ca.key.display());
+        outln!("{}: a new CA, for every node and client", ca.cert.display());
+        outln!("{}: signs further certificates; keep it off the nodes", ca.key.display());
     }
     let issuer = read_issuer(&ca)?;
     let mut params = params(name, arguments.days);
@@ -108,7 +108,7 @@ pub fn run(arguments: &Certs) -> Result<(), String> {
     pair.write(&certificate, &key)?;
     let holder = if arguments.client { "a client".into() } else { arguments.host.join(", ") };
     let until = format_date(params.not_after.unix_timestamp().cast_unsigned());
-    println!("{} and {}: for {holder}, valid until {until}", pair.cert.display(), pair.key.display());
+    outln!("{} and {}: for {holder}, valid until {until}", pair.cert.display(), pair.key.display());
     Ok(())
 }
 

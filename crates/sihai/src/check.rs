@@ -1,6 +1,7 @@
 //! `sihai check`: verifies the directories of a stopped node and prints a report.
 
 use crate::Exit;
+use client::out;
 use server::disk::{self, RealDisk};
 use server::host;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use storage::check::{CheckReport, GroupReport};
 pub fn run(dirs: &[PathBuf]) -> Result<Exit, String> {
     let mut is_sound = check(dirs)?;
     for number in 2..=host::existing_engines(dirs) {
-        print!("\nEngine {number}. ");
+        out!("\nEngine {number}. ");
         is_sound &= check(&host::engine_dirs(dirs, number))?;
     }
     Ok(if is_sound { Exit::Success } else { Exit::Failure })
@@ -30,7 +31,7 @@ fn check(dirs: &[PathBuf]) -> Result<bool, String> {
     }
     let report =
         storage::check::check(dirs.iter().map(RealDisk::new).collect()).map_err(|error| error.to_string())?;
-    print!("{}", render(&report));
+    out!("{}", render(&report));
     Ok(report.is_sound())
 }
 

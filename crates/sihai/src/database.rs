@@ -4,6 +4,7 @@ use crate::cli::Database;
 use crate::query::call;
 use client::human::printable;
 use client::human::table;
+use client::{out, outln};
 use resp::Frame;
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ pub fn run(arguments: &Database) -> Result<(), String> {
     let is_help = arguments.words.first().is_some_and(|word| word.eq_ignore_ascii_case("help"));
     match &reply {
         // The help is a list of lines, not of names and values.
-        Frame::Array(lines) if is_help => lines.iter().for_each(|line| println!("{}", text_of(line))),
-        reply => print!("{}", render(reply, arguments.words.get(1).map_or("", String::as_str))),
+        Frame::Array(lines) if is_help => lines.iter().for_each(|line| outln!("{}", text_of(line))),
+        reply => out!("{}", render(reply, arguments.words.get(1).map_or("", String::as_str))),
     }
     Ok(())
 }

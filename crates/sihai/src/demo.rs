@@ -8,6 +8,7 @@ mod process;
 mod startup;
 
 use crate::cli;
+use client::outln;
 use cluster::Cluster;
 use console::Console;
 use console::demo::{BROTHERS, GUEST, Supervisor};
@@ -15,7 +16,6 @@ use server::config::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 use server::http::connections;
 use server::ports::{BoundPort, Purpose};
 use server::signals::Signals;
-use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
@@ -48,7 +48,7 @@ pub fn run(arguments: &cli::Demo) -> Result<(), String> {
         cluster.stop();
         let removed = std::fs::remove_dir_all(&folder)
             .map_err(|error| format!("the demo's folder {} can't be removed: {error}", folder.display()));
-        result.and(removed).inspect(|()| say("\nThe demo has stopped, and its data is removed."))
+        result.and(removed).inspect(|()| outln!("\nThe demo has stopped, and its data is removed."))
     })
 }
 
@@ -84,7 +84,7 @@ async fn serve(
     folder: &Path,
     arguments: &cli::Demo,
 ) -> Result<(), String> {
-    say(&format!("Starting four nodes, with their data and logs in {}", folder.display()));
+    outln!("Starting four nodes, with their data and logs in {}", folder.display());
     startup::form(cluster).await?;
     let config = console::Config {
         connector: cluster.clone(),
@@ -98,7 +98,7 @@ async fn serve(
     for node in cluster.nodes() {
         text += &format!("  {:<10} redis-cli -p {}\n", name(node.id), node.port);
     }
-    say(&format!("{text}\n  {:<10} {url}\n\nCtrl-C stops the nodes and removes their data.", "Console"));
+    outln!("{text}\n  {:<10} {url}\n\nCtrl-C stops the nodes and removes their data.", "Console");
     if !arguments.no_browser {
         open_browser(&url);
     }
@@ -117,9 +117,4 @@ fn open_browser(url: &str) {
 /// The English name of node `id`.
 fn name(id: u32) -> &'static str {
     BROTHERS.get(id as usize - 1).unwrap_or(&GUEST).0
-}
-
-/// Prints a line. The demo must still clean up if its terminal has gone, so a failure is ignored.
-fn say(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
 }

@@ -5,10 +5,9 @@ use crate::{
     Exit, backup, certs, check, database, demo, export, import, job, members, rebuild, recover, restore,
     status, verify,
 };
-use client::human;
+use client::{errln, human, outln, output};
 use server::config::{Options, Settings};
 use server::{host, logging};
-use std::io::Write;
 
 /// Parses the command line and the environment, and runs the subcommand.
 pub fn run() -> Exit {
@@ -29,7 +28,10 @@ pub fn run() -> Exit {
         Command::Serve(options) => serve(*options, &warnings),
         Command::Demo(arguments) => demo::run(&arguments).map(success),
         Command::Status(arguments) => status::run(&arguments),
-        Command::Completions { shell } => manual::print_completions(shell).map(success),
+        Command::Completions { shell } => {
+            manual::print_completions(shell);
+            Ok(Exit::Success)
+        }
         Command::Manual { dir } => manual::write_pages(&dir).map(success),
         Command::Node(command) => members::run(&command).map(success),
         Command::Database(arguments) => database::run(&arguments).map(success),
@@ -50,7 +52,7 @@ pub fn run() -> Exit {
             Ok(Exit::Success)
         }
     };
-    result.unwrap_or_else(|message| {
+    result.and_then(|exit| output::finish().map(|()| exit)).unwrap_or_else(|message| {
         print_error(&message);
         Exit::Failure
     })
@@ -84,12 +86,12 @@ fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
 }
 
 fn print_version() {
-    println!("sihai {} ({}, {})", crate::VERSION, std::env::consts::ARCH, std::env::consts::OS);
-    println!("protocol between nodes: version {}", server::handshake::VERSION);
+    outln!("sihai {} ({}, {})", crate::VERSION, std::env::consts::ARCH, std::env::consts::OS);
+    outln!("protocol between nodes: version {}", server::handshake::VERSION);
     if base::bugs::IS_TEST_BUILD || cfg!(debug_assertions) {
-        println!("test build: it has test counters or debug assertions, so don't measure its speed");
+        outln!("test build: it has test counters or debug assertions, so don't measure its speed");
     }
-    println!("built with debug assertions: {}", if cfg!(debug_assertions) { "yes" } else { "no" });
+    outln!("built with debug assertions: {}", if cfg!(debug_assertions) { "yes" } else { "no" });
 }
 
 fn print_warnings(warnings: &[String]) {
@@ -100,6 +102,5 @@ fn print_warnings(warnings: &[String]) {
 /// terminal.
 fn print_error(message: &str) {
     let lines: Vec<_> = message.lines().map(human::printable).collect();
-    // The exit status still reports the failure if stderr is closed.
-    let _ = writeln!(std::io::stderr(), "sihai: {}", lines.join("\n"));
+    errln!("sihai: {}", lines.join("\n"));
 }

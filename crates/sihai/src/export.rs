@@ -20,6 +20,7 @@ use client::connection::Connection;
 use client::human::{bytes, duration, keys, printable};
 use client::retry::Failure;
 use client::uninterrupted::Uninterrupted;
+use client::{errln, outln};
 use keyspace::rdb::VERSION_FIELD_EXPIRY;
 use keyspace::rdb::file::{Item, Reader, WITHOUT_PRODUCERS_FIELD};
 use std::io::Read;
@@ -86,25 +87,25 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         .map_err(|why| format!("{why}. {}", destination.after_failure()))?;
     let report = report(&contents, &destination.name(), origin.version, progress.elapsed());
     match destination.is_stream() {
-        true => eprintln!("{report}"),
-        false => println!("{report}"),
+        true => errln!("{report}"),
+        false => outln!("{report}"),
     }
     warn_of_lost_producers(contents.streams_without_producers);
     for database in &contents.omitted {
-        eprintln!("NOT in it: {database}. Export through that node to get it");
+        errln!("NOT in it: {database}. Export through that node to get it");
     }
     // A user who may export needn't be allowed to read the status.
     let comparison = gateways.current().report(&origin.credentials).ok().and_then(|it| it.comparison);
     let differences = comparison.map(|it| it.differences).unwrap_or_default();
     for difference in &differences {
-        eprintln!("The file may have the WRONG replica's data: {}", printable(difference));
+        errln!("The file may have the WRONG replica's data: {}", printable(difference));
     }
     Ok(Exit::complete_if(contents.omitted.is_empty() && differences.is_empty()))
 }
 
 fn warn_of_lost_producers(streams: u64) {
     if streams > 0 {
-        eprintln!(
+        errln!(
             "NOT in it: the messages that idempotent XADD remembers, in {streams} of the streams. A repeated XADD \
              would be added again; --rdb-version 14 keeps them"
         );
@@ -117,7 +118,7 @@ fn request_file(origin: &Origin, connection: Connection) -> Result<FullSync, Fai
     std::thread::scope(|scope| {
         scope.spawn(move || {
             while ended.recv_timeout(WAIT_NOTICE_PERIOD) == Err(RecvTimeoutError::Timeout) {
-                eprintln!("waiting for the snapshots of the shards: {}", duration(began.elapsed()));
+                errln!("waiting for the snapshots of the shards: {}", duration(began.elapsed()));
             }
         });
         let sync = origin.sync(connection, false);

@@ -66,6 +66,7 @@ use crate::gateways::Gateways;
 use crate::load::evictions::Evictions;
 use crate::load::sender::{Existing, Target};
 use crate::progress::Progress;
+use client::outln;
 use estimate::Estimate;
 use input::Input;
 use modes::{AvailableTargets, Databases};
@@ -180,9 +181,7 @@ pub fn run(arguments: &Import) -> Result<Exit, String> {
     }
     let evicted @ 1.. = evictions().since(&before) else { return Ok(exit) };
     let keys = client::human::keys(evicted);
-    println!(
-        "The cluster has evicted {keys} meanwhile, so imported ones may be missing: it is at maxmemory."
-    );
+    outln!("The cluster has evicted {keys} meanwhile, so imported ones may be missing: it is at maxmemory.");
     Ok(if matches!(exit, Exit::Success) { Exit::WithExceptions } else { exit })
 }
 
@@ -222,7 +221,7 @@ fn import_file(context: &Context<'_>, path: &Path) -> Result<Exit, String> {
     // The input's skipped items are counted last, to keep them out of the state file: a resumed import finds
     // them again.
     run.counts.left_out += input.skipped.len() as u64;
-    println!("{}", run.counts.summary(began.elapsed(), arguments.dry_run));
+    outln!("{}", run.counts.summary(began.elapsed(), arguments.dry_run));
     Ok(if run.counts.is_incomplete() { Exit::WithExceptions } else { Exit::Success })
 }
 

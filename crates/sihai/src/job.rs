@@ -10,7 +10,7 @@ use crate::gateways::Gateways;
 use arguments::{Job, Named, Run};
 use client::connection::{Connection, Credentials};
 use client::retry::{Failure, RETRY_TIMEOUT, retry};
-use client::{files, human};
+use client::{err, errln, files, human, out, outln};
 use render::{ProgressBar, Status};
 use resp::Frame;
 use std::path::Path;
@@ -28,11 +28,11 @@ pub fn run(command: &Job) -> Result<Exit, String> {
     match command {
         Job::Run(run) => return start(run),
         Job::Follow(Named { name, asked }) => return Session::open(asked)?.follow(name),
-        Job::List(asked) => print!("{}", render::list(&Session::open(asked)?.call(&[b"JOB", b"LIST"])?)),
+        Job::List(asked) => out!("{}", render::list(&Session::open(asked)?.call(&[b"JOB", b"LIST"])?)),
         Job::Status(Named { name, asked }) => {
             let mut session = Session::open(asked)?;
             let errors = session.call(&[b"JOB", b"ERRORS", name.as_bytes()])?;
-            print!("{}{}", session.status(name)?.render(), render::errors(&errors));
+            out!("{}{}", session.status(name)?.render(), render::errors(&errors));
         }
         Job::Pause(named) => control("PAUSE", named, "is paused")?,
         Job::Resume(named) => control("RESUME", named, "is running")?,
@@ -44,7 +44,7 @@ pub fn run(command: &Job) -> Result<Exit, String> {
 
 fn control(subcommand: &str, Named { name, asked }: &Named, outcome: &str) -> Result<(), String> {
     Session::open(asked)?.call(&[b"JOB", subcommand.as_bytes(), name.as_bytes()])?;
-    println!("Job '{name}' {outcome}.");
+    outln!("Job '{name}' {outcome}.");
     Ok(())
 }
 
@@ -60,13 +60,13 @@ fn start(run: &Run) -> Result<Exit, String> {
     // Reconnect without selecting the job's database: if it is a local database, other nodes may lack it.
     session.database = None;
     match known {
-        Some(known) => eprintln!(
+        Some(known) => errln!(
             "Job '{name}' exists already and is {}, so nothing new was started. To run it again, use --name, or \
              `sihai job delete`.",
             known.text("state")
         ),
-        None if run.detach => eprintln!("Job '{name}' has started."),
-        None => eprintln!("Job '{name}' has started. Ctrl-C detaches from it; `sihai job cancel` ends it."),
+        None if run.detach => errln!("Job '{name}' has started."),
+        None => errln!("Job '{name}' has started. Ctrl-C detaches from it; `sihai job cancel` ends it."),
     }
     if run.detach { Ok(Exit::Success) } else { session.follow(&name) }
 }
@@ -133,7 +133,7 @@ impl Session {
                 self.gateways.pass_over(&address);
                 if !std::mem::replace(&mut has_warned, true) {
                     let seconds = RETRY_TIMEOUT.as_secs();
-                    eprintln!("\n{}. Retrying for up to {seconds} s", human::printable(message));
+                    errln!("\n{}. Retrying for up to {seconds} s", human::printable(message));
                 }
             }
             reply
@@ -159,7 +159,7 @@ impl Session {
         bar.end(&status);
         let (state, error) = (status.text("state"), status.text("error"));
         match state.as_str() {
-            "done" => print!("{}", render::result(&self.retry(&[b"JOB", b"RESULT", name.as_bytes()])?)),
+            "done" => out!("{}", render::result(&self.retry(&[b"JOB", b"RESULT", name.as_bytes()])?)),
             _ if error.is_empty() => return Err(format!("job '{name}' is {state}")),
             "paused" => {
                 return Err(format!(
@@ -169,7 +169,7 @@ impl Session {
             _ => return Err(format!("job '{name}' has {state}: {error}")),
         }
         if status.number("skipped") > 0 {
-            eprint!("{}", render::errors(&self.retry(&[b"JOB", b"ERRORS", name.as_bytes()])?));
+            err!("{}", render::errors(&self.retry(&[b"JOB", b"ERRORS", name.as_bytes()])?));
         }
         Ok(Exit::complete_if(status.number("skipped") == 0))
     }

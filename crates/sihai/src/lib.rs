@@ -6,6 +6,11 @@
 //!
 //! Scripts depend on the exit status. A subcommand that has left data out must report that, and must not exit
 //! with 0. Text from a server or a file must be escaped before it is printed to a terminal.
+#![deny(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "a closed pipe would panic: use `client::output`"
+)]
 
 /// `sihai backup`.
 pub mod backup;

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
 use client::human::{duration, printable};
 use client::retry::Failure;
+use client::{errln, out, outln};
 use resp::ErrorKind;
 use status::json::{Group, Node, Report};
 use std::collections::BTreeSet;
@@ -79,15 +80,15 @@ fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
     let report = fetch_report(address, credentials)?;
     let peers = fetch_peer_reports(&report, credentials);
     let report = &leaders_view(report, &peers);
-    print!("{}\n{}", crate::status::nodes(report, &peers), crate::status::zones(report));
+    out!("{}\n{}", crate::status::nodes(report, &peers), crate::status::zones(report));
     if let Some(primary) = report.primary {
-        println!("Sentinel clients are sent to node {primary}.");
+        outln!("Sentinel clients are sent to node {primary}.");
     }
     let is_growing = |group: &Group| {
         group.group > 0 && report.copies_wanted > 2 && group.copies.iter().any(|replica| !replica.voter)
     };
     if let Some(progress) = moves(report, |group| is_growing(group) || has_removed_voter(report, group)) {
-        println!("{}", printable(&progress));
+        outln!("{}", printable(&progress));
     }
     Ok(())
 }
@@ -135,8 +136,8 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
     wait.follow(|| {
         progress(id, &endpoint.address).or_else(|| siblings().find_map(|it| progress(it.id, &it.client)))
     })?;
-    println!("Node {id} is drained and has stopped. It is still a member.");
-    siblings().for_each(|other| println!("So has node {}, another engine of its process.", other.id));
+    outln!("Node {id} is drained and has stopped. It is still a member.");
+    siblings().for_each(|other| outln!("So has node {}, another engine of its process.", other.id));
     Ok(())
 }
 
@@ -167,7 +168,7 @@ impl Wait {
         let (mut last, mut changed_at, mut printed_at) = (String::new(), Instant::now(), Instant::now());
         while let Some(line) = progress() {
             if line != last || printed_at.elapsed() >= REMINDER_INTERVAL {
-                eprintln!("{}", printable(&line));
+                errln!("{}", printable(&line));
                 printed_at = Instant::now();
             }
             if line != last {

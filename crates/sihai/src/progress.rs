@@ -1,7 +1,8 @@
 //! The progress display of an import, an export, a backup or a restore.
 
 use client::human::{bar, bytes, duration, keys};
-use std::io::{IsTerminal, Write};
+use client::{err, errln};
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// How often the progress line is redrawn on a terminal.
@@ -91,26 +92,24 @@ impl Progress {
     }
 
     fn write(&mut self, line: &str) {
-        let mut to = std::io::stderr().lock();
-        // A closed stderr must not stop the work.
-        let _ = if self.terminal {
+        if self.terminal {
             let width = std::mem::replace(&mut self.width, line.chars().count());
-            write!(to, "\r{line:<width$}")
+            err!("\r{line:<width$}");
         } else {
-            writeln!(to, "{}{line}", self.prefix)
-        };
+            errln!("{}{line}", self.prefix);
+        }
     }
 
     /// Prints a permanent line.
     pub fn print_line(&mut self, line: &str) {
         self.end();
-        eprintln!("{line}");
+        errln!("{line}");
     }
 
     /// Ends the redrawn line.
     pub fn end(&mut self) {
         if self.terminal && std::mem::take(&mut self.width) > 0 {
-            eprintln!();
+            err!("\n");
         }
     }
 }

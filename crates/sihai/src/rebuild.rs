@@ -6,6 +6,7 @@ use crate::query::{fetch_leaders_view, fetch_report};
 use clap::Args;
 use client::connection::Credentials;
 use client::human::printable;
+use client::{errln, outln};
 use resp::Frame;
 use status::json::{Group, Replica, Report};
 
@@ -43,7 +44,7 @@ fn rebuild_local_group(node: u32, wait: &Wait) -> Result<(), String> {
     let (asked, credentials) = (&wait.asked.addr, &wait.asked.credentials()?);
     let target = reach(&fetch_report(asked, credentials)?, node, asked, credentials)?;
     let path = request_rebuild(&target, node, "LOCAL", credentials)?;
-    println!(
+    outln!(
         "The local databases of node {node} are empty now, and any other nodes restore its available ones. On that node, \
          'sihai export --dir {path} FILE' saves the old keys. Delete those files afterwards."
     );
@@ -92,9 +93,7 @@ fn rebuild_replica(shard: u32, node: u32, from: u32, wait: &Wait) -> Result<(), 
         Err(why) => Some(why),
     })?;
     let path = request_rebuild(&target, node, &number, credentials)?;
-    eprintln!(
-        "the files are in {path} on node {node}; the rebuild goes on even if this command is interrupted"
-    );
+    errln!("the files are in {path} on node {node}; the rebuild goes on even if this command is interrupted");
     wait.follow(|| match view(&source) {
         Ok(now) if !now.knows_replicas() => Some(format!("node {from} has no replica of {name} in service")),
         Ok(now) => match replica_on(&now, node).filter(|new| new.generation != old) {
@@ -104,7 +103,7 @@ fn rebuild_replica(shard: u32, node: u32, from: u32, wait: &Wait) -> Result<(), 
         },
         Err(why) => Some(why),
     })?;
-    println!(
+    outln!(
         "Node {node} has a new replica of {name}. Run 'sihai verify', and delete {path} once you have no more use for it."
     );
     Ok(())

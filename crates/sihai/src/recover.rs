@@ -12,7 +12,7 @@ use self::arguments::{Recover, Sources};
 use self::read_only::ReadOnlyDisk;
 use base::{GroupId, NodeId};
 use catalog::acl::password::PasswordDigest;
-use client::human;
+use client::{errln, human, outln};
 use recovery::{Error, Options, Plan, Survivors};
 use server::disk::{self, RealDisk};
 use server::{clock, host, install, random};
@@ -33,8 +33,8 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
         prepare(dirs)?;
         if install::is_pending(dirs) {
             let _locks = lock(dirs)?;
-            println!("An earlier recovery was interrupted after it had written everything; finishing it.");
-            println!("{}", report::next_steps(&install::finish(dirs)?, None));
+            outln!("An earlier recovery was interrupted after it had written everything; finishing it.");
+            outln!("{}", report::next_steps(&install::finish(dirs)?, None));
             return Ok(());
         }
     }
@@ -42,21 +42,21 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
     // A recovered node that has run since may be an old copy. It is recovered again, to get a new cluster id
     // and higher revisions.
     if sources.survivor.is_empty() && is_recovered(&plan) && !survivors.has_run() {
-        println!("This node was recovered already, and is whole. Nothing was changed.");
-        println!("{}", report::next_steps(&[], Some(&plan)));
+        outln!("This node was recovered already, and is whole. Nothing was changed.");
+        outln!("{}", report::next_steps(&[], Some(&plan)));
         return Ok(());
     }
     let mut text = report::plan(&plan);
-    println!("{text}");
+    outln!("{text}");
     if !accept_data_loss {
-        println!("{}", report::HOW_TO_PROCEED);
+        outln!("{}", report::HOW_TO_PROCEED);
         return Ok(());
     }
     if plan.may_lack_access_rules() {
         let password = format!("{:032x}", random::u128());
         plan.catalog.lock_users(PasswordDigest::of(password.as_bytes()));
         let line = format!("The default user's new password is {password}\n");
-        println!("{line}");
+        outln!("{line}");
         text += &line;
     }
     let cluster = random::u128();
@@ -66,7 +66,7 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
     })?;
     let kept = install::commit(dirs, &text).and_then(|()| install::finish(dirs))?;
     let steps = report::next_steps(&kept, Some(&plan));
-    println!("This is node {node} of the new cluster {cluster:032x} now. {steps}");
+    outln!("This is node {node} of the new cluster {cluster:032x} now. {steps}");
     Ok(())
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn progress(doing: &'static str) -> impl FnMut(GroupId, u64) {
         total += bytes;
         if shown.elapsed() >= PROGRESS_PERIOD {
             shown = Instant::now();
-            eprintln!("{doing} {group}: {} so far", human::bytes(total));
+            errln!("{doing} {group}: {} so far", human::bytes(total));
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
+use client::errln;
 use client::human::printable;
 use client::retry::{Failure, retry};
 use resp::ErrorKind;
@@ -35,7 +36,7 @@ pub(crate) fn with_restarts<T>(
             deadline.renew();
         }
         if !shown.contains(&failure.message) {
-            eprintln!("{}. Starting again", printable(&failure.message));
+            errln!("{}. Starting again", printable(&failure.message));
             shown.push(failure.message.clone());
         }
         Err(failure)

@@ -45,6 +45,7 @@ use crate::backup::moment;
 use backup::restore::{OpenError, Restore};
 use catalog::state::databases::Mode;
 use client::human::{self, duration, printable};
+use client::{errln, outln};
 use server::archive::store::Store;
 
 /// Runs the restore. Returns `Exit::WithExceptions` if it has reported items that it has left out.
@@ -93,7 +94,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
         report_keys(arguments, &totals, archive.progress.borrow().elapsed());
         let has_keys = report_databases(&restore, &destinations, &totals)?;
         for index in spared {
-            println!(
+            outln!(
                 "Database {index} has keys, and isn't consistent, so it is left as it is. --db restores it."
             );
         }
@@ -122,16 +123,16 @@ fn report_keys(
     let expired =
         if *expired > 0 { format!("; {} had expired since", human::keys(*expired)) } else { String::new() };
     match arguments.dry_run {
-        true => println!("All of it can be read: {keys}{expired}. Nothing was changed."),
-        false => println!("Restored {keys} in {}{expired}.", duration(took)),
+        true => outln!("All of it can be read: {keys}{expired}. Nothing was changed."),
+        false => outln!("Restored {keys} in {}{expired}.", duration(took)),
     }
     if is_empty {
-        println!(
+        outln!(
             "That moment has no keys to restore. Check --at and --db: 'sihai backup list' shows the moments."
         );
     }
     if *others > 0 {
-        println!("Clients have added {} meanwhile.", human::keys(*others));
+        outln!("Clients have added {} meanwhile.", human::keys(*others));
     }
 }
 
@@ -152,7 +153,7 @@ fn report_databases(
             continue;
         } else if destination.mode == Mode::Available && restore.available_at() > manifest.mark.time {
             if restore.available_at() != restore.mark().time {
-                println!("{name} is as of {}.", moment::format(restore.available_at()));
+                outln!("{name} is as of {}.", moment::format(restore.available_at()));
             }
             continue;
         } else if !older.database_by_id(destination.id).is_some_and(|(_, it)| it.has_mode(destination.mode)) {
@@ -164,17 +165,17 @@ fn report_databases(
                 let is_replayed = manifest.available_from.map(Mode::Local) == Some(destination.mode);
                 match restore.available_at() {
                     at if is_replayed && at > manifest.mark.time => {
-                        println!("{name} is as of {}.", moment::format(at))
+                        outln!("{name} is as of {}.", moment::format(at))
                     }
-                    _ => println!("{name} is as of the full backup of {full_time}."),
+                    _ => outln!("{name} is as of the full backup of {full_time}."),
                 }
             }
             if matches!(destination.mode, Mode::Local(_)) {
-                println!("{name} is on the node at {}.", destination.gateways.current().address);
+                outln!("{name} is on the node at {}.", destination.gateways.current().address);
             }
             continue;
         };
-        eprintln!("NOT restored: {lack}");
+        errln!("NOT restored: {lack}");
         is_complete = false;
     }
     Ok(is_complete)

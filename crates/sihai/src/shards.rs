@@ -8,6 +8,7 @@ use catalog::state::splits::SHARDS_MAX;
 use clap::Subcommand;
 use client::connection::Credentials;
 use client::human::{self, grouped};
+use client::{errln, out, outln};
 use status::json::{Group, Report};
 use std::time::{Duration, Instant};
 
@@ -64,8 +65,8 @@ fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
         ]
     };
     let head = ["SHARD", "SLOTS", "KEYS", "SIZE", "REQUESTS/S", "LEADER", "REPLICAS"];
-    print!("{}", human::table(head, by_slots(&report).into_iter().map(row)));
-    open_split(&report).into_iter().for_each(|parent| println!("Shard {parent} is being split."));
+    out!("{}", human::table(head, by_slots(&report).into_iter().map(row)));
+    open_split(&report).into_iter().for_each(|parent| outln!("Shard {parent} is being split."));
     Ok(())
 }
 
@@ -116,12 +117,12 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     })?;
     refusal.map_or(Ok(()), Err)?;
     let shards = by_slots(&report).len();
-    println!("The cluster has {shards} {}.", if shards == 1 { "shard" } else { "shards" });
+    outln!("The cluster has {shards} {}.", if shards == 1 { "shard" } else { "shards" });
     for node in report.nodes.iter().filter(|node| !node.me && !node.linked) {
-        eprintln!("node {} is down: the shards are spread further when it returns", node.id);
+        errln!("node {} is down: the shards are spread further when it returns", node.id);
     }
     if !report.auto_balance {
-        eprintln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
+        errln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
     }
     Ok(())
 }

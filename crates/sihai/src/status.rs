@@ -5,6 +5,7 @@ use crate::Exit;
 use crate::cli::{NodeArgs, Status};
 use crate::query::{fetch_json, gather_peer_reports, parse};
 use client::human::{bytes, duration, printable, table};
+use client::{out, outln};
 use status::health::{Assessment, Health, PeerReports, silence_ms};
 use status::json::{Group, Report};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
     let credentials = arguments.asked.credentials()?;
     let json = fetch_json(addr, &credentials)?;
     if arguments.json {
-        println!("{json}");
+        outln!("{json}");
     }
     let report = parse(addr, &json)?;
     let needs_others = arguments.check || !arguments.json;
@@ -25,7 +26,7 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
         if needs_others { gather_peer_reports(addr, &report, &credentials) } else { PeerReports::default() };
     let health = Assessment::of(&report, &peers).health;
     if !arguments.json {
-        print!("{}", render(report, &peers));
+        out!("{}", render(report, &peers));
     }
     Ok(match health {
         Health::Full if arguments.check && !arguments.allow_full => Exit::WithExceptions,

@@ -5,6 +5,7 @@
 
 use crate::recover;
 use clap::Args;
+use client::{errln, outln};
 use server::disk::{self, RealDisk};
 use server::{host, install};
 use std::path::PathBuf;
@@ -31,10 +32,8 @@ pub(crate) fn run(TrustMirror { dir: dirs }: &TrustMirror) -> Result<(), String>
         let options = Options { forgets_missing_mirrors: true, ..recover::store_options() };
         let (_, recovery) =
             Store::open(used.map(RealDisk::new).collect(), options).map_err(|error| error.to_string())?;
-        recovery.warnings.iter().for_each(|warning| eprintln!("{warning}"));
+        recovery.warnings.iter().for_each(|warning| errln!("{warning}"));
     }
-    println!(
-        "The node can start from these mirrors now. An empty directory beside them becomes a new mirror."
-    );
+    outln!("The node can start from these mirrors now. An empty directory beside them becomes a new mirror.");
     Ok(())
 }

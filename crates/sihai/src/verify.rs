@@ -9,6 +9,7 @@ use crate::query;
 use client::connection::{Connection, Credentials};
 use client::human::{self, printable};
 use client::retry::{Failure, retry};
+use client::{errln, outln};
 use resp::Frame;
 use status::json::Report;
 use std::time::{Duration, Instant};
@@ -48,16 +49,16 @@ pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
         std::thread::sleep(POLL_INTERVAL);
     };
     progress.end();
-    comparison.omissions.iter().for_each(|omission| eprintln!("NOT compared: {}", printable(omission)));
-    comparison.differences.iter().for_each(|difference| println!("{}", printable(difference)));
+    comparison.omissions.iter().for_each(|omission| errln!("NOT compared: {}", printable(omission)));
+    comparison.differences.iter().for_each(|difference| outln!("{}", printable(difference)));
     let keys = human::keys(comparison.keys);
     match (comparison.differences.is_empty(), comparison.omissions.is_empty()) {
         (false, _) => return Err(format!("replicas differ. {ADVICE}")),
         _ if report.copies_wanted == 1 => {
-            println!("Each shard has one replica, so there is nothing to compare.")
+            outln!("Each shard has one replica, so there is nothing to compare.")
         }
-        (true, true) => println!("All replicas of {} shards are equal: {keys}.", report.shards),
-        (true, false) => println!("The replicas that have answered are equal: {keys}."),
+        (true, true) => outln!("All replicas of {} shards are equal: {keys}.", report.shards),
+        (true, false) => outln!("The replicas that have answered are equal: {keys}."),
     }
     Ok(Exit::complete_if(comparison.omissions.is_empty()))
 }

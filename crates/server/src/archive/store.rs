@@ -10,6 +10,7 @@ use backup::restore::Archive;
 use base::codec::Decode;
 use bytes::Bytes;
 use catalog::backup::{Location, option};
+use client::errln;
 use client::human::{duration, printable};
 use client::retry::{Failure, RETRY_TIMEOUT, retry_within};
 use futures_util::{StreamExt, stream};
@@ -236,7 +237,7 @@ impl Store {
                 return Err(Failure::permanent(cause));
             }
             if timeout == RETRY_TIMEOUT && !std::mem::replace(&mut has_warned, true) {
-                eprintln!("\n{}: {}. Retrying for {}", self.url, printable(&cause), duration(timeout));
+                errln!("\n{}: {}. Retrying for {}", self.url, printable(&cause), duration(timeout));
             }
             Err(Failure::transient(cause))
         });

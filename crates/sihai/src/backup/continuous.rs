@@ -10,6 +10,7 @@ use base::UnixMillis;
 use catalog::backup::{BackupPlan, LAG_MS_MAX, Location, option};
 use client::connection::Connection;
 use client::human::{duration, printable};
+use client::{out, outln};
 use status::backup::{BackupSettings, BackupStatus, DatabaseCopy};
 use status::json::Report;
 use std::collections::BTreeSet;
@@ -50,29 +51,27 @@ pub(super) fn start(arguments: &Start) -> Result<(), String> {
     let reported = report.backup.as_ref().map(|backup| backup.settings);
     let is_encrypted = reported.map_or(location.is_encrypted(), |settings| settings.encrypted);
     match &before.backup {
-        Some(_) => println!("The continuous backup to {} is running already.", location.url),
-        None => println!(
+        Some(_) => outln!("The continuous backup to {} is running already.", location.url),
+        None => outln!(
             "The continuous backup to {} is running. It can be restored once its first full backup is complete; \
              'sihai backup status' shows that.",
             location.url
         ),
     }
-    println!("{}", settings_line(is_encrypted, full_every, keep));
+    outln!("{}", settings_line(is_encrypted, full_every, keep));
     if is_encrypted && !location.is_encrypted() && before.backup.is_none() {
-        println!(
-            "Its key is that of the nodes' --backup-key-file. Keep a copy elsewhere: a restore needs it."
-        );
+        outln!("Its key is that of the nodes' --backup-key-file. Keep a copy elsewhere: a restore needs it.");
     }
     if !is_encrypted && before.stopped_backup.is_some_and(|last| last.settings.encrypted) {
-        println!("The last one WAS encrypted. For that, stop this one, and start it with --key-file.");
+        outln!("The last one WAS encrypted. For that, stop this one, and start it with --key-file.");
     }
     if is_unseen {
-        println!(
+        outln!(
             "This machine doesn't see that directory. Check it with 'sihai backup list' where you would restore."
         );
     }
     for database in report.databases.iter().filter(|database| database.mode == "local") {
-        println!("'{}' is {}, so only the full backups have it.", printable(&database.name), database.mode);
+        outln!("'{}' is {}, so only the full backups have it.", printable(&database.name), database.mode);
     }
     Ok(())
 }
@@ -89,11 +88,11 @@ pub(super) fn stop(node: &NodeArgs) -> Result<(), String> {
         report = query::fetch_report(&node.addr, &credentials)?;
     }
     query::call(&node.addr, &credentials, &[b"SIHAI", b"BACKUP", b"STOP"])?;
-    println!("The continuous backup is stopped. What it has stored stays; 'sihai backup list' shows that.");
+    outln!("The continuous backup is stopped. What it has stored stays; 'sihai backup list' shows that.");
     match report.backup.map(|backup| backup.restorable_ms) {
-        Some(Some(at)) if at >= asked_ms => println!("It has all writes from before this command."),
-        Some(Some(at)) => println!("The writes after {} may NOT be in it.", moment::format(UnixMillis(at))),
-        Some(None) => println!("It had NOT completed a full backup."),
+        Some(Some(at)) if at >= asked_ms => outln!("It has all writes from before this command."),
+        Some(Some(at)) => outln!("The writes after {} may NOT be in it.", moment::format(UnixMillis(at))),
+        Some(None) => outln!("It had NOT completed a full backup."),
         None => {}
     }
     Ok(())
@@ -107,21 +106,21 @@ pub(super) fn status(node: &NodeArgs) -> Result<Exit, String> {
         return Err(format!("the node at {} is starting, and doesn't know yet", node.addr));
     }
     let Some(backup) = &report.backup else {
-        println!("No continuous backup is running.");
+        outln!("No continuous backup is running.");
         if let Some(stopped) = &report.stopped_backup {
             let how = if stopped.by_recovery { " by a recovery" } else { "" };
-            println!("The one to {} was stopped{how}.", printable(&stopped.url));
+            outln!("The one to {} was stopped{how}.", printable(&stopped.url));
         }
         return Ok(Exit::WithExceptions);
     };
-    print!("{}", describe(backup));
+    out!("{}", describe(backup));
     if let Some(at) = backup.full_ms {
-        println!("Its newest full backup is of {}.", moment::format(UnixMillis(at)));
+        outln!("Its newest full backup is of {}.", moment::format(UnixMillis(at)));
     }
     let BackupSettings { encrypted, full_every_ms, keep_ms } = backup.settings;
-    println!("{}", settings_line(encrypted, Span(full_every_ms), Keep(keep_ms.map(Span))));
+    outln!("{}", settings_line(encrypted, Span(full_every_ms), Keep(keep_ms.map(Span))));
     let warnings = backup.warnings();
-    warnings.iter().for_each(|warning| println!("  - {}", printable(warning)));
+    warnings.iter().for_each(|warning| outln!("  - {}", printable(warning)));
     Ok(Exit::complete_if(warnings.is_empty() && backup.restorable_ms.is_some()))
 }
 

@@ -16,6 +16,7 @@ use catalog::backup::Location;
 use client::connection::Connection;
 use client::human::{bytes, duration, printable};
 use client::retry::Failure;
+use client::{errln, outln};
 use node::api::{ArchiveError, Extent, Object};
 use resp::Frame;
 use server::archive::store::Store;
@@ -59,7 +60,7 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
             check(&store, last.as_deref().unwrap_or_default(), &manifest).map(|()| (manifest, stored))
         })
         .map_err(|why| format!("{why}. There is no backup{remains}"))?;
-    println!(
+    outln!(
         "The cluster as of {} is in {}: {}, stored as {}, {}. That took {}.",
         moment::format(manifest.mark.time),
         location.url,
@@ -69,7 +70,7 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
         duration(progress.elapsed())
     );
     for database in &manifest.omitted {
-        eprintln!("NOT in it: {}", printable(database));
+        errln!("NOT in it: {}", printable(database));
     }
     Ok(Exit::complete_if(manifest.omitted.is_empty()))
 }
@@ -81,7 +82,7 @@ fn check(store: &Store, name: &str, manifest: &Manifest) -> Result<(), String> {
         Err(ArchiveError::Missing(fault)) => Err(format!("{fault}: the location was changed meanwhile")),
         // A bucket may allow only writes.
         Err(error) => {
-            eprintln!(
+            errln!(
                 "All objects were accepted, but they can't be read back: {}",
                 printable(&error.to_string())
             );

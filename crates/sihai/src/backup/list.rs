@@ -7,6 +7,7 @@ use backup::inventory::{Condition, Series, StoredFull};
 use base::UnixMillis;
 use catalog::backup::Location;
 use client::human::{bytes, printable, table};
+use client::{out, outln};
 use server::archive::store::Store;
 
 /// Prints the table of backups. Returns `Exit::WithExceptions` if objects are missing.
@@ -15,16 +16,16 @@ pub(super) fn run(location: &Location) -> Result<Exit, String> {
     let fulls =
         || inventory.series.iter().flat_map(|series| series.fulls.iter().map(move |full| (series, full)));
     if fulls().next().is_none() {
-        println!("There is no backup in {}.", location.url);
+        outln!("There is no backup in {}.", location.url);
         return Ok(Exit::Success);
     }
     let head = ["FULL BACKUP OF", "RESTORABLE UP TO", "SIZE", "LOG", "ENCRYPTED", "CLUSTER", "FOLDER"];
-    print!("{}", table(head, fulls().map(|(series, full)| row(series, full))));
+    out!("{}", table(head, fulls().map(|(series, full)| row(series, full))));
     let faults: Vec<String> = fulls().filter_map(|(series, full)| fault(series, full)).collect();
-    faults.iter().for_each(|fault| println!("{}", printable(fault)));
+    faults.iter().for_each(|fault| outln!("{}", printable(fault)));
     print_omissions(&inventory);
     if fulls().any(|(_, full)| full.condition == Condition::Unchecked) {
-        println!(
+        outln!(
             "Without their key, it can't be told whether all of these have their blocks: give --key-file."
         );
     }

@@ -10,6 +10,7 @@ use backup::inventory::{Condition, Inventory, Listed, Scope, StoredFull};
 use base::UnixMillis;
 use catalog::backup::Location;
 use client::human::{bytes, grouped, printable};
+use client::outln;
 use server::archive::store::Store;
 use server::clock;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +22,11 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
     let cutoff = UnixMillis(now.0.saturating_sub(keep.millis()));
     let mut inventory = store.inventory()?;
     match keep.0 {
-        Some(span) => println!(
+        Some(span) => outln!(
             "Keeping every moment since {} ({span} ago), and the newest sound backup of each cluster.",
             format(cutoff)
         ),
-        None => println!("Keeping every complete backup."),
+        None => outln!("Keeping every complete backup."),
     }
     if !inventory.expired(Scope::All, cutoff, now).is_empty() {
         check_newest(&store, &mut inventory, now)?;
@@ -40,7 +41,7 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
         let remark = match &full.condition {
             _ if folders.contains_key(full.name.as_str()) => continue,
             Condition::Incomplete => {
-                println!("{} has no manifest, and is kept for an hour: it may be in progress.", full.name);
+                outln!("{} has no manifest, and is kept for an hour: it may be in progress.", full.name);
                 continue;
             }
             Condition::Faulty(fault) => format!("{fault}, so that backup doesn't count as sound"),
@@ -49,17 +50,17 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
             }
             _ => continue,
         };
-        println!("{}", printable(&remark));
+        outln!("{}", printable(&remark));
         is_clean = false;
     }
     for (folder, objects) in &folders {
         let verb = if is_dry_run { "Would delete" } else { "Deleting" };
-        println!("{verb} {} from {}", amount(objects), printable(folder));
+        outln!("{verb} {} from {}", amount(objects), printable(folder));
     }
     if !is_dry_run {
         store.delete(expired.iter().map(|object| object.name.as_str()))?;
     }
-    println!("{} {}.", amount(&expired), if is_dry_run { "would be deleted" } else { "were deleted" });
+    outln!("{} {}.", amount(&expired), if is_dry_run { "would be deleted" } else { "were deleted" });
     Ok(Exit::complete_if(is_clean))
 }
 

@@ -9,6 +9,7 @@ use backup::restore::{LogReader, read_manifest};
 use base::UnixMillis;
 use catalog::backup::Location;
 use client::human::{bytes, printable};
+use client::outln;
 use server::archive::store::Store;
 
 /// Reads and checks every object. Returns `Exit::WithExceptions` if no object is damaged, but a backup is
@@ -25,14 +26,14 @@ pub(super) fn run(location: &Location) -> Result<Exit, String> {
     verifier.progress.end();
     let fulls = || inventory.series.iter().flat_map(|series| &series.fulls);
     for full in fulls().filter(|full| !full.is_complete()) {
-        println!("{} has no manifest: it is being written, was interrupted, or has lost it", full.name);
+        outln!("{} has no manifest: it is being written, was interrupted, or has lost it", full.name);
     }
     let has_all = print_omissions(&inventory);
     let (unread, all) = (verifier.with_other_key, fulls().filter(|full| full.is_complete()).count());
     match (verifier.faults, inventory.point(UnixMillis(u64::MAX))) {
         (0, Some(_)) if unread == all => Err(format!("all backups in {} need another key", location.url)),
         (0, Some(_)) if unread > 0 => {
-            println!(
+            outln!(
                 "Not read, for lack of their key: {unread} of {all} full backups. The rest is as it was written."
             );
             Ok(Exit::complete_if(false))
@@ -40,7 +41,7 @@ pub(super) fn run(location: &Location) -> Result<Exit, String> {
         (0, None) => Err(format!("there is no complete backup in {}", location.url)),
         (0, Some(newest)) => {
             let (read, newest) = (bytes(verifier.read_bytes), format(newest.time));
-            println!("Everything is as it was written: {read}, restorable up to {newest}.");
+            outln!("Everything is as it was written: {read}, restorable up to {newest}.");
             Ok(Exit::complete_if(has_all && fulls().all(|full| full.is_complete())))
         }
         (1, _) => Err(format!("1 fault was found in {}", location.url)),
@@ -82,7 +83,7 @@ impl<'a> Verifier<'a> {
             && self.store.needs_other_key(&full.objects[0].name)
         {
             self.progress.end();
-            println!("{}", printable(why));
+            outln!("{}", printable(why));
             self.with_other_key += 1;
             return Ok(());
         }
@@ -137,7 +138,7 @@ impl<'a> Verifier<'a> {
 
     fn report(&mut self, fault: &str) {
         self.progress.end();
-        println!("{}", printable(fault));
+        outln!("{}", printable(fault));
         self.faults += 1;
     }
 }

@@ -3,15 +3,15 @@
 use super::Cli;
 use clap::CommandFactory;
 use clap_complete::Shell;
-use std::io::Write;
+use client::out;
 use std::path::Path;
 
 /// Prints the completion script for a shell.
-pub fn print_completions(shell: Shell) -> Result<(), String> {
+pub fn print_completions(shell: Shell) {
     // The generator panics if it can't write.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "sihai", &mut script);
-    std::io::stdout().write_all(&script).map_err(|error| format!("the script can't be written: {error}"))
+    out!("{}", String::from_utf8_lossy(&script));
 }
 
 /// Writes `sihai.1`, and a page for each subcommand, into `dir`.

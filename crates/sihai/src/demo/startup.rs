@@ -1,7 +1,8 @@
 //! Forms the demo's cluster, and shows the progress.
 
 use super::cluster::{Cluster, POLL_INTERVAL};
-use super::{name, say};
+use super::name;
+use client::outln;
 use console::demo::{Action, Supervisor};
 use status::json::{Group, Report};
 use std::time::Duration;
@@ -17,9 +18,9 @@ pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
     // The nodes start one at a time, because ids are assigned in the order of joining.
     for node in cluster.nodes() {
         cluster.apply(Action::Start(node.id)).await?;
-        say(&format!("  {} is up, as node {}", name(node.id), node.id));
+        outln!("  {} is up, as node {}", name(node.id), node.id);
     }
-    say("Spreading the shards over the nodes");
+    outln!("Spreading the shards over the nodes");
     cluster.call(1, &["CONFIG", "SET", "leader-placement", "spread"]).await?;
     let started = Instant::now();
     let mut next_progress = started + PROGRESS_INTERVAL;
@@ -28,7 +29,7 @@ pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
             return Err(format!("the cluster isn't ready after {} s: {obstacle}", SPREAD_TIMEOUT.as_secs()));
         }
         if Instant::now() >= next_progress {
-            say(&format!("  {obstacle}"));
+            outln!("  {obstacle}");
             next_progress = Instant::now() + PROGRESS_INTERVAL;
         }
         sleep(POLL_INTERVAL).await;

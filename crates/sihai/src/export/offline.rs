@@ -6,6 +6,7 @@ use super::destination::Destination;
 use crate::Exit;
 use crate::recover::{self, report};
 use client::human::{bytes, keys, printable};
+use client::{errln, outln};
 use keyspace::rdb::file::Writer;
 use keyspace::rdb::{VERSION, VERSION_FIELD_EXPIRY};
 
@@ -45,8 +46,8 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         bytes(size),
     );
     match destination.is_stream() {
-        true => eprintln!("{summary}"),
-        false => println!("{summary}"),
+        true => errln!("{summary}"),
+        false => outln!("{summary}"),
     }
     super::warn_of_lost_producers(without_producers);
     let losses = report::losses(&plan);
@@ -57,7 +58,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         ("May be missing", &report::possible_lag(&plan)),
     ];
     for (label, lines) in labelled {
-        lines.iter().for_each(|line| eprintln!("{label}: {}", printable(line)));
+        lines.iter().for_each(|line| errln!("{label}: {}", printable(line)));
     }
     Ok(Exit::complete_if(losses.is_empty()))
 }

@@ -10,6 +10,7 @@ use super::remap::number;
 use super::report::CREATE_INDEXES;
 use crate::load::plan::{Command, to_command};
 use base::UnixMillis;
+use client::errln;
 use client::human::quoted;
 use keyspace::rdb;
 use std::collections::BTreeSet;
@@ -130,7 +131,7 @@ impl Dialect {
             (b"XADD" | b"XTRIM", _) => {
                 let (commands, drops_producer) = stream_write(command);
                 if drops_producer && !std::mem::replace(&mut self.has_warned_of_digests, true) {
-                    eprintln!(
+                    errln!(
                         "The producers of XADD … IDMPAUTO are NOT taken, because its digests differ here: a message \
                          that is repeated after the switch is added again. Those of IDMP are taken"
                     );

@@ -9,6 +9,7 @@ use base::{DatabaseId, DatabaseIndex, NodeId};
 use catalog::forecast::Addition;
 use catalog::state::databases::Mode;
 use client::human::{bytes, table};
+use client::outln;
 use client::retry::Failure;
 use keyspace::AssembledKey;
 use keyspace::rdb::file::Key;
@@ -57,14 +58,11 @@ impl Estimate {
     /// Prints the estimate. Returns false if the target says that the keys may not fit.
     pub fn print(self, target: &Target) -> bool {
         let demand = self.demand.into_inner().unwrap_or_else(PoisonError::into_inner);
-        println!(
-            "One copy of the keys takes about {} of memory, without search indexes.",
-            bytes(demand.bytes)
-        );
+        outln!("One copy of the keys takes about {} of memory, without search indexes.", bytes(demand.bytes));
         let report = match self.report {
             Ok(report) => report,
             Err(why) => {
-                println!("To learn whether the keys fit, name a node of the target with --addr ({why}).");
+                outln!("To learn whether the keys fit, name a node of the target with --addr ({why}).");
                 return true;
             }
         };
@@ -80,7 +78,7 @@ impl Estimate {
                 or_unknown(node.capacity_bytes),
             ]
         };
-        println!(
+        outln!(
             "{}",
             table(
                 ["node", "now", "added, with a margin", "afterwards", "capacity"],
@@ -90,7 +88,7 @@ impl Estimate {
         );
         let (verdict, may_fit) = verdict(&demand, target)
             .unwrap_or_else(|why| (format!("The cluster can't tell whether the keys fit: {why}"), true));
-        println!("{verdict}");
+        outln!("{verdict}");
         may_fit
     }
 

@@ -7,6 +7,7 @@ use super::DbMapping;
 use super::aof::{self, Part, manifest};
 use super::state::State;
 use crate::temporary;
+use client::errln;
 use client::uninterrupted::Uninterrupted;
 use flate2::bufread::MultiGzDecoder;
 use keyspace::rdb::file::Reader;
@@ -41,7 +42,7 @@ impl Input {
         let paths = match &manifest {
             Some(manifest) => {
                 let paths = manifest::files(manifest)?;
-                eprintln!("importing all files that {} lists", manifest.display());
+                errln!("importing all files that {} lists", manifest.display());
                 paths
             }
             None => vec![path.to_path_buf()],

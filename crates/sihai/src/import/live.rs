@@ -23,6 +23,7 @@ use crate::progress::Progress;
 use client::connection::{Connection, Credentials};
 use client::human::grouped;
 use client::tls::ConnectorOptions;
+use client::{errln, outln};
 use keyspace::rdb::file::Reader;
 use server::signals::Signals;
 use std::collections::BTreeSet;
@@ -99,7 +100,7 @@ impl Shared {
         *origins += 1;
         sum.add(counts);
         if *origins == self.origins {
-            println!("{}", sum.summary(self.began.elapsed(), dry_run));
+            outln!("{}", sum.summary(self.began.elapsed(), dry_run));
         }
         if counts.is_incomplete() {
             self.mark_incomplete();
@@ -146,7 +147,7 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
     let own = OwnKeys::scan(target, &if meets_own_keys { databases.written_by(mapping) } else { Vec::new() });
     let is_stale = marker::has_stale_copy(target, &markers, &databases.written_by(mapping));
     if is_stale {
-        eprintln!(
+        errln!(
             "NOT exact: an earlier import from {} didn't complete, and the target wasn't emptied since. Keys that the origin \
              has deleted meanwhile stay in the target. --verify names them. For an exact copy, {START_OVER}",
             origin.address
@@ -166,7 +167,7 @@ pub(super) fn import(context: &Context<'_>, origin: &Origin) -> Result<Exit, Str
     }
     if let (left @ 1.., false) = (own.left_beside_replaced(), is_stale) {
         let keys = client::human::keys(left);
-        eprintln!(
+        errln!(
             "NOT exact: beside the replaced keys, the target has {keys} that the origin lacks. --verify names them. \
              If they are left from an earlier import, {START_OVER}"
         );
@@ -186,7 +187,7 @@ pub(super) fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String>
     };
     let mut origin = Origin::parse(url, &tls)?;
     if origin.credentials.password.is_some() {
-        eprintln!(
+        errln!(
             "sihai: a password in an argument is seen by everybody on this machine (ps): --from-password-file FILE or \
              SIHAI_FROM_AUTH in the environment keep it to yourself"
         );
@@ -216,11 +217,11 @@ struct LiveImport<'a> {
 impl<'a> LiveImport<'a> {
     fn copy_cluster(self, masters: &[Master]) {
         let addresses: Vec<&str> = masters.iter().map(|master| master.origin.address.as_str()).collect();
-        eprintln!("copying all masters of a Redis Cluster: {}", addresses.join(", "));
+        errln!("copying all masters of a Redis Cluster: {}", addresses.join(", "));
         let unassigned = cluster::unassigned(masters);
         if unassigned > 0 {
             let slots = grouped(unassigned as u64);
-            eprintln!("NOT taken: any keys of the {slots} slots for which that node knows no master");
+            errln!("NOT taken: any keys of the {slots} slots for which that node knows no master");
             self.shared.mark_incomplete();
         }
         let moved = |change| self.shared.fail(format!("{change}.\nNOT complete: {START_OVER}"));
@@ -262,7 +263,7 @@ impl<'a> LiveImport<'a> {
             None => Err("its user may not list the databases".into()),
         };
         if let (Err(why), true) = (marked, arguments.follow) {
-            eprintln!(
+            errln!(
                 "Following will end if a connection to the target breaks, because its progress can't be recorded there: {why}"
             );
         }
@@ -317,7 +318,7 @@ impl<'a> LiveImport<'a> {
             (followed, released) => released.and(followed)?,
         };
         let label = label.map(|address| format!("{address}: ")).unwrap_or_default();
-        println!("{label}stopped at offset {offset}: {} commands were applied", grouped(applier.applied));
+        outln!("{label}stopped at offset {offset}: {} commands were applied", grouped(applier.applied));
         self.confirm_keys(origin, &Vec::from_iter(applier.tracking.unconfirmed));
         Ok(())
     }
@@ -332,7 +333,7 @@ impl<'a> LiveImport<'a> {
         let measured = || report()?.nodes.iter().filter_map(|node| node.data_bytes).max();
         match estimate.as_ref().map(Estimate::bytes).or_else(measured) {
             Some(copy_bytes) => limit.report(copy_bytes, self.context.reachable_target()),
-            None => eprintln!(
+            None => errln!(
                 "The origin has a maxmemory. --dry-run computes the limit that the target needs for as many keys"
             ),
         }
@@ -344,11 +345,11 @@ impl<'a> LiveImport<'a> {
             return;
         }
         let keys = client::human::keys(unconfirmed.len() as u64);
-        eprintln!("comparing {keys}, for a connection to the target that broke or for a SORT … BY");
+        errln!("comparing {keys}, for a connection to the target that broke or for a SORT … BY");
         match verify::compare_keys(origin, &self.context.target, self.context.mapping, unconfirmed) {
             Ok(true) => return,
-            Ok(false) => eprintln!("NOT exact, unless the origin is still being written to: {START_OVER}"),
-            Err(why) => eprintln!("NOT compared: {why}. Run --verify before you switch"),
+            Ok(false) => errln!("NOT exact, unless the origin is still being written to: {START_OVER}"),
+            Err(why) => errln!("NOT compared: {why}. Run --verify before you switch"),
         }
         self.shared.mark_incomplete();
     }
@@ -370,7 +371,7 @@ fn stop_at_signal(stop: Arc<AtomicBool>) -> Result<(), String> {
         while first.elapsed() < DUPLICATE_SIGNAL_WITHIN {
             runtime.block_on(signals.next());
         }
-        eprintln!(
+        errln!(
             "sihai: interrupted again. NOT complete: changes may be missing, and keys may expire later than at the origin"
         );
         std::process::exit(1);

@@ -1,6 +1,7 @@
 //! Messages about the items that an import skips, and about behaviour that differs at the target.
 
 use crate::load::sender::Target;
+use client::errln;
 use client::human::quoted;
 use keyspace::rdb::BadValue;
 use keyspace::rdb::file::Skipped;
@@ -69,7 +70,7 @@ pub fn warn_of_cluster_detection(target: Option<&Target>) {
 fn warn_unless_disabled(target: Option<&Target>) {
     let reply = target.and_then(|target| target.connect().ok()?.call(&[b"CLUSTER", b"INFO"]).ok());
     if !reply.is_some_and(|reply| matches!(reply, resp::Frame::Error(text) if text.ends_with(b"disabled"))) {
-        eprintln!(
+        errln!(
             "The source is standalone, but Sihai answers CLUSTER INFO. A program that takes that for a Redis Cluster, \
              such as JuiceFS, looks for its keys under other names: CONFIG SET cluster-emulation no for it"
         );

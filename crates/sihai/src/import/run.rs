@@ -15,6 +15,7 @@ use crate::load::held::HeldValue;
 use crate::load::sender::{Batch, BatchResult, Existing, SenderPool, Target};
 use crate::origin::END_MARK_BYTES;
 use crate::progress::Progress;
+use client::errln;
 use client::human::{grouped, quoted};
 use keyspace::rdb::file::{Checkpoint, Item, Key, Reader};
 use keyspace::rdb::{BadValue, Piece};
@@ -227,7 +228,7 @@ impl<'a> Run<'a> {
     /// Handles one piece of an RDB item. `mark` is the position before the item.
     fn handle_piece(&mut self, piece: Piece<Item>, mark: Option<Checkpoint>) -> Result<(), String> {
         match piece.item {
-            Item::Aux { name, value } if name == keyspace::rdb::file::WITHOUT_PRODUCERS_FIELD => eprintln!(
+            Item::Aux { name, value } if name == keyspace::rdb::file::WITHOUT_PRODUCERS_FIELD => errln!(
                 "The source has left out the messages that idempotent XADD remembers, in {} of its streams",
                 client::human::printable(&String::from_utf8_lossy(&value))
             ),

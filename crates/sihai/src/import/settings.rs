@@ -7,6 +7,7 @@ use crate::load::sender::Target;
 use crate::origin::Origin;
 use crate::origin::field;
 use client::connection::Connection;
+use client::errln;
 use client::human::{bytes, printable};
 use resp::Frame;
 use std::collections::BTreeMap;
@@ -33,17 +34,17 @@ pub fn report(origin: &Origin, connection: &mut Connection, target: Option<&Targ
         None => Setup::default(),
     };
     if wanted.settings.is_empty() {
-        eprintln!(
+        errln!(
             "The origin doesn't answer CONFIG GET. Compare its maxmemory, maxmemory-policy and notify-keyspace-events \
              with the target's yourself: an import copies no settings"
         );
     }
     let commands = wanted.commands_for(&present);
     if !commands.is_empty() {
-        eprintln!(
+        errln!(
             "An import copies no settings and no users. These commands would give the target the origin's:"
         );
-        commands.iter().for_each(|command| eprintln!("  {}", printable(command)));
+        commands.iter().for_each(|command| errln!("  {}", printable(command)));
     }
     Ok(())
 }
@@ -77,11 +78,11 @@ impl MemoryLimit {
         let present = target.and_then(|target| Self::of(&mut target.connect().ok()?, 1));
         if present.is_none_or(|present| present.limit_bytes < needed) {
             let (limit, used, copy) = (bytes(self.limit_bytes), bytes(self.used_bytes), bytes(copy_bytes));
-            eprintln!(
+            errln!(
                 "The origin uses {used} of its maxmemory of {limit}, and the copy takes {copy}. This limit \
                  would hold as many keys, if the nodes have the memory:"
             );
-            eprintln!("  CONFIG SET maxmemory {}", needed.saturating_add(needed / 10));
+            errln!("  CONFIG SET maxmemory {}", needed.saturating_add(needed / 10));
         }
     }
 }

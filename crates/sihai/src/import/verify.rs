@@ -16,6 +16,7 @@ use crate::origin::{self, Origin};
 use crate::progress::Progress;
 use client::connection::Connection;
 use client::human::{grouped, keys, quoted};
+use client::outln;
 use client::retry::Failure;
 use side::Side;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +87,7 @@ pub fn run(origin: &Origin, target: &Target, mapping: DbMapping) -> Result<Exit,
     comparison.progress.end();
     result?;
     cluster::check(cluster.as_deref().unwrap_or_default())?;
-    println!("{}", comparison.summary());
+    outln!("{}", comparison.summary());
     Ok(if comparison.different + comparison.unsettled == 0 { Exit::Success } else { Exit::WithExceptions })
 }
 

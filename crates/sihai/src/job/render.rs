@@ -1,9 +1,10 @@
 //! The output of `sihai job`: tables, the progress bar, and results.
 
+use client::err;
 use client::human::table;
 use client::human::{duration, grouped, printable};
 use resp::Frame;
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 const BAR_WIDTH: usize = 24;
@@ -92,8 +93,7 @@ impl ProgressBar {
         let bar = client::human::bar(percent, 100, BAR_WIDTH);
         // Autowrap is off while the line is written, so that a long one can still be redrawn.
         let (before, after) = if self.is_terminal { ("\r\x1b[?7l", "\x1b[K\x1b[?7h") } else { ("", "") };
-        // A closed stderr must not stop the command.
-        let _ = write!(std::io::stderr(), "{before}{bar} {percent:>3} %  {}{after}{end}", status.summary());
+        err!("{before}{bar} {percent:>3} %  {}{after}{end}", status.summary());
     }
 }
 

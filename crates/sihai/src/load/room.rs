@@ -2,6 +2,7 @@
 //! faster than the balancer, and would otherwise be refused, or evict its own keys.
 
 use super::sender::Target;
+use client::errln;
 use status::json::{Node, Report};
 use std::time::{Duration, Instant};
 
@@ -70,7 +71,7 @@ impl Room {
             }
             if changed.is_none() {
                 let Fill { fullest, share, .. } = fill;
-                eprintln!(
+                errln!(
                     "node {fullest} is {:.0} % full: waiting for the balancer to make room",
                     share * 100.0
                 );

@@ -8,6 +8,7 @@ use catalog::Feature;
 use catalog::state::databases::Mode;
 use client::connection::Credentials;
 use client::human::printable;
+use client::{errln, outln};
 use status::json::{Group, Node, Report};
 
 /// Whether the leaving node could have a group's only copy. With all other replicas up, a group lacks a
@@ -53,8 +54,8 @@ pub(super) fn run(
     args.extend(force.then_some(&b"FORCE"[..]));
     args.extend(overcommit.then_some(&b"OVERCOMMIT"[..]));
     named.call(credentials, &args)?;
-    eprintln!("node {id} is no longer a member; its replicas move even if this command is interrupted");
-    lost.iter().for_each(|keys| eprintln!("NOT moved: {keys}"));
+    errln!("node {id} is no longer a member; its replicas move even if this command is interrupted");
+    lost.iter().for_each(|keys| errln!("NOT moved: {keys}"));
 
     let mut observers = vec![named];
     observers.extend(staying.into_iter().filter(|node| !node.me).map(endpoint));
@@ -90,16 +91,16 @@ pub(super) fn run(
                 .then(|| format!("node {id} hands over its writes to available databases"))
         })
     })?;
-    println!(
+    outln!(
         "Node {id} is removed, and its replicas are on other nodes. If it is running, it exits by itself."
     );
     if has_handed_over == Some(false) || has_available && leaving.iter().any(|node| !node.linked) {
-        eprintln!(
+        errln!(
             "node {id} is down or cut off, so its last writes to available databases may be nowhere else: to hand \
              them over, let it reach a member within a day"
         );
     } else if has_available && leaving.is_empty() {
-        eprintln!(
+        errln!(
             "node {id} was removed earlier. If it was down or cut off then, its last writes to available databases may \
              be nowhere else, until it reaches a member"
         );

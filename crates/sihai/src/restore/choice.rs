@@ -8,6 +8,7 @@ use crate::backup::moment::{self, Moment};
 use backup::inventory::{Inventory, Point};
 use base::UnixMillis;
 use client::human::duration;
+use client::outln;
 use server::clock;
 use std::time::Duration;
 
@@ -97,12 +98,12 @@ pub(super) fn announce(arguments: &Arguments, point: Point<'_>, contents: &[Cont
     let time = moment::format(point.time);
     if contents.iter().any(|database| database.source() == Some(source)) {
         let verb = if arguments.dry_run { "Would resume" } else { "Resuming" };
-        return println!("{verb} the interrupted restore of the moment {time}.");
+        return outln!("{verb} the interrupted restore of the moment {time}.");
     }
     let before = arguments.at.map_or(String::new(), |at| {
         let gap = duration(Duration::from_millis(point.time.until(at.resolve(clock::wall()))));
         format!(", {gap} before the time asked for")
     });
     let verb = if arguments.dry_run { "Would restore" } else { "Restoring" };
-    println!("{verb} the moment {time}{before}, from {}.", point.full.name);
+    outln!("{verb} the moment {time}{before}, from {}.", point.full.name);
 }

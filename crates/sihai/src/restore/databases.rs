@@ -10,7 +10,7 @@ use base::{DatabaseId, NodeId, UnixMillis};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::{DATABASES, DatabaseRecord, Mode};
-use client::human;
+use client::{human, outln};
 use resp::Frame;
 use status::json::Database;
 
@@ -152,7 +152,7 @@ pub(super) fn plan(
             (_, Some(home)) if homes.contains(&home) => {
                 destination.mode = Mode::Local(home);
                 if homes.len() > 1 {
-                    println!("'{name}' is node {home}'s copy, of those on the nodes {list}. {OTHER_COPIES}.");
+                    outln!("'{name}' is node {home}'s copy, of those on the nodes {list}. {OTHER_COPIES}.");
                 }
             }
             (_, Some(other)) => {
@@ -190,7 +190,7 @@ pub(super) fn restore_limits(
                 &["DATABASE", "SET", &number, "MAXMEMORY", &bytes, "MAXMEMORY-POLICY", policy]
                     .map(str::as_bytes),
             )?;
-            println!("Database {number} has its limits again: MAXMEMORY {bytes} MAXMEMORY-POLICY {policy}.");
+            outln!("Database {number} has its limits again: MAXMEMORY {bytes} MAXMEMORY-POLICY {policy}.");
         }
     }
     Ok(())
@@ -242,7 +242,7 @@ pub(super) fn declare(destinations: &mut [Destination], cluster: &mut Cluster) -
         let Frame::Integer(created) = reply else {
             return Err("the cluster didn't tell the number of a new database".into());
         };
-        println!("Created database {created}: '{}', {}.", human::printable(name), mode.name());
+        outln!("Created database {created}: '{}', {}.", human::printable(name), mode.name());
         *index = Some(created as u32);
     }
     Ok(())

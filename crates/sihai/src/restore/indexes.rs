@@ -4,6 +4,7 @@ use super::cluster::Cluster;
 use super::databases::Destination;
 use catalog::Catalog;
 use client::human::{printable, quoted};
+use client::{errln, outln};
 use resp::ErrorKind;
 
 /// Creates the indexes of the restored databases, except in a dry run. Returns whether none was left out.
@@ -27,22 +28,22 @@ pub(super) fn restore(
         let what =
             format!("search {kind} {} of database {}", quoted(command[1]), printable(&destination.name));
         if destination.is_available {
-            eprintln!("NOT restored: the {what}: an available database has no search");
+            errln!("NOT restored: the {what}: an available database has no search");
             is_complete = false;
             continue;
         }
         if is_dry_run {
-            println!("The {what} would be restored.");
+            outln!("The {what} would be restored.");
             continue;
         }
         let command = with_basic_tokenizer(&command).unwrap_or(command);
         match cluster.call_in(&destination.gateways, destination.number(), &[&command]) {
-            Ok(_) => println!("The {what} is restored."),
+            Ok(_) => outln!("The {what} is restored."),
             // The existing index stays: an application may have created it at its start, or changed it on
             // purpose.
-            Err(why) if why.is(ErrorKind::IndexExists) => println!("The {what} exists, and stays as it is."),
+            Err(why) if why.is(ErrorKind::IndexExists) => outln!("The {what} exists, and stays as it is."),
             Err(why) => {
-                eprintln!("NOT restored: the {what}: {}", printable(&why.message));
+                errln!("NOT restored: the {what}: {}", printable(&why.message));
                 is_complete = false;
             }
         }

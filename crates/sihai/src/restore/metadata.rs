@@ -17,6 +17,7 @@ use catalog::backup::BackupChange;
 use catalog::state::setting;
 use client::connection::Credentials;
 use client::human::{self, printable};
+use client::{errln, outln};
 use resp::Frame;
 use std::collections::BTreeMap;
 
@@ -35,8 +36,8 @@ pub(super) struct Remarks {
 impl Remarks {
     /// Prints the notes and the omissions. Returns true if nothing was left out.
     pub(super) fn print(&self) -> bool {
-        self.notes.iter().for_each(|note| println!("{}", printable(note)));
-        self.omissions.iter().for_each(|omission| eprintln!("NOT restored: {}", printable(omission)));
+        self.notes.iter().for_each(|note| outln!("{}", printable(note)));
+        self.omissions.iter().for_each(|omission| errln!("NOT restored: {}", printable(omission)));
         self.omissions.is_empty()
     }
 }
@@ -72,7 +73,7 @@ pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> 
                     "job '{shown}' doesn't stop, so no key was restored: see `sihai job status`"
                 ));
             }
-            println!("Job '{shown}' has ended, since the keys of its database are replaced.");
+            outln!("Job '{shown}' has ended, since the keys of its database are replaced.");
         }
     }
     Ok(())

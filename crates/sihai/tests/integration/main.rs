@@ -9,6 +9,8 @@ mod available;
 mod bad_input;
 /// Kills, pauses and partitions under load.
 mod chaos;
+/// Output that nobody reads.
+mod closed_output;
 /// Clusters: members, jobs, TLS and the demo.
 mod cluster;
 /// Data larger than memory.

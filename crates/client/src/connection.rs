@@ -78,26 +78,29 @@ impl Connection {
         Err(last)
     }
 
-    /// Connects to a node and authenticates.
-    pub fn to_node(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Self, String> {
-        let mut connection =
-            Self::open(address, credentials.tls.as_ref(), timeout).map_err(|error| match error.kind() {
+    /// Connects to a node and authenticates. Every failure is transient, because even a rejected password may
+    /// be a new one that the node hasn't learned yet.
+    pub fn to_node(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Self, Failure> {
+        let mut connection = Self::open(address, credentials.tls.as_ref(), timeout)
+            .map_err(|error| match error.kind() {
                 io::ErrorKind::InvalidData => {
                     format!("no TLS connection to {address}: {error} (see the --tls- flags)")
                 }
                 _ => format!(
                     "no node answers at {address}: {error}. Is it running, and is that its client port?"
                 ),
-            })?;
+            })
+            .map_err(Failure::transient)?;
         let rejection =
             connection.authenticate(credentials).map_err(|error| Failure::broken(address, &error))?;
         match rejection {
             None => Ok(connection),
-            Some(error) => Err(format!("{address} doesn't accept the user or the password: {error}")),
+            Some(error) => Err(Failure { is_transient: true, ..Failure::answered(address, &error) }),
         }
     }
 
-    /// Sends AUTH if there are credentials. Returns the server's error, if it rejects them.
+    /// Sends AUTH if there are credentials. Returns the server's error, which needn't concern the
+    /// credentials: a starting node answers LOADING.
     pub fn authenticate(&mut self, credentials: &Credentials) -> io::Result<Option<String>> {
         let password = credentials.password.as_deref();
         let reply = match (&credentials.user, password) {

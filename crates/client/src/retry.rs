@@ -51,6 +51,10 @@ impl Failure {
             ErrorKind::NoAuth => {
                 format!("{address} wants a password: --password-file FILE, or SIHAI_AUTH in the environment")
             }
+            ErrorKind::WrongPassword => format!("{address} doesn't accept the user or the password: {error}"),
+            ErrorKind::Loading if let Some((_, why)) = error.split_once(' ') => {
+                format!("the node at {address} isn't ready to answer: {why}")
+            }
             _ => format!("{address} answers: {error}"),
         };
         Self { is_transient: kind.is_transient(), kind: Some(kind), message }

@@ -71,8 +71,7 @@ impl Endpoint {
         credentials: &Credentials,
         timeout: Duration,
     ) -> Result<Connection, Failure> {
-        let mut connection =
-            Connection::to_node(&self.address, credentials, timeout).map_err(Failure::transient)?;
+        let mut connection = Connection::to_node(&self.address, credentials, timeout)?;
         if self.expected != Expected::Anything {
             let reply = connection.execute(&[b"SIHAI", b"STATUS"])?;
             let json = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());

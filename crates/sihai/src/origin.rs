@@ -71,9 +71,11 @@ impl Origin {
                 _ => Failure::transient(format!("no {kind} answers at {address}: {error}")),
             })?;
         if let Some(error) = connection.authenticate(&self.credentials).map_err(broke)? {
-            return Err(Failure::permanent(format!(
-                "{address} doesn't accept the password, which comes from {flag} in the environment: {error}"
-            )));
+            return Err(Failure::explained(address, &error, || {
+                format!(
+                    "{address} doesn't accept the password, which comes from {flag} in the environment: {error}"
+                )
+            }));
         }
         let pong = connection.call(&[b"PING"]).map_err(broke)?;
         if let Some(error) = pong.error() {

@@ -129,22 +129,14 @@ fn call_within(
     credentials: &Credentials,
     args: &[&[u8]],
 ) -> Result<Frame, Failure> {
-    call_on(
-        &mut Connection::to_node(address, credentials, timeout).map_err(Failure::transient)?,
-        address,
-        args,
-    )
+    call_on(&mut Connection::to_node(address, credentials, timeout)?, address, args)
 }
 
 /// Like [`call`], on an open connection.
 pub(crate) fn call_on(connection: &mut Connection, address: &str, args: &[&[u8]]) -> Result<Frame, Failure> {
     let reply = connection.call(args).map_err(|error| Failure::broken(address, &error))?;
     let Some(error) = reply.error() else { return Ok(reply) };
-    let mut failure = Failure::answered(address, &error);
-    if let Some((_, why)) = error.split_once(' ').filter(|_| failure.is(ErrorKind::Loading)) {
-        failure.message = format!("the node at {address} isn't ready to answer: {why}");
-    }
-    Err(failure)
+    Err(Failure::answered(address, &error))
 }
 
 /// A value of a map, which RESP2 sends as a flat list of names and values.

@@ -1,7 +1,7 @@
 //! A password protects the data of a cluster that has no cluster secret, and never separates its members.
 
 use crate::common::timing::Timing;
-use crate::common::{Client, Dir, Node, Ports, bulk, error_code, ok, wait_for, wait_voters};
+use crate::common::{Client, Dir, Node, Ports, bulk, error_code, ok, run, wait_for, wait_voters};
 
 /// Starts the node whose directory is `name`, perhaps with a password file.
 fn start(dir: &Dir, name: &str, ports: Ports, password: Option<&str>, flags: &[&str]) -> Node {
@@ -89,4 +89,27 @@ fn a_new_or_changed_password_file_is_applied_before_the_first_command() {
     let node = restart(node, "changed");
     assert_eq!(error_code(&node.client().call(&["AUTH", "by-command"])).as_deref(), Some("WRONGPASS"));
     logged_in(&node, "changed");
+}
+
+#[test]
+fn a_forming_cluster_is_not_mistaken_for_a_wrong_password() {
+    let dir = Dir::new("forming-password");
+    let ports = [Ports::free(), Ports::free(), Ports::free()];
+    let members = ports.map(|it| format!("127.0.0.1:{}", it.peer)).join(",");
+    let start =
+        |at: usize| start(&dir, &at.to_string(), ports[at], Some("right"), &["--initial-members", &members]);
+    let address = format!("--addr=127.0.0.1:{}", ports[0].client);
+    let status = |file: &str| run(&["status", &address, "--password-file", &dir.at(file)]);
+    let first = start(0);
+    first.wait_log("a new cluster needs all its initial members");
+    let forming = status("0.password");
+    assert_eq!(forming.code, Some(1));
+    assert!(forming.err.contains("isn't ready to answer: sihai is starting"), "{}", forming.err);
+    assert!(!forming.err.contains("password"), "{}", forming.err);
+
+    let _nodes = [first, start(1), start(2)].map(ready);
+    assert_eq!(status("0.password").code, Some(0));
+    std::fs::write(dir.at("wrong"), "wrong").expect("it can be written");
+    let rejected = status("wrong");
+    assert!(rejected.err.contains("doesn't accept the user or the password"), "{}", rejected.err);
 }

@@ -16,7 +16,7 @@ use crate::gateways::Gateways;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
 use crate::restart::with_restarts;
-use client::connection::Connection;
+use client::connection::{Connection, Credentials};
 use client::human::{bytes, duration, keys, printable};
 use client::retry::Failure;
 use client::uninterrupted::Uninterrupted;
@@ -94,13 +94,28 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
     for database in &contents.omitted {
         errln!("NOT in it: {database}. Export through that node to get it");
     }
-    // A user who may export needn't be allowed to read the status.
-    let comparison = gateways.current().report(&origin.credentials).ok().and_then(|it| it.comparison);
-    let differences = comparison.map(|it| it.differences).unwrap_or_default();
+    let has_differences = warn_of_differences(gateways.current(), &origin.credentials);
+    Ok(Exit::complete_if(contents.omitted.is_empty() && !has_differences))
+}
+
+/// Prints the differences between replicas that the node knows of, and returns whether there are any. A
+/// failed query gets only a warning, because a user who may export needn't be allowed to read the status.
+fn warn_of_differences(endpoint: &Endpoint, credentials: &Credentials) -> bool {
+    let differences = match endpoint.report(credentials) {
+        Ok(report) => report.comparison.map(|it| it.differences).unwrap_or_default(),
+        Err(why) => {
+            errln!(
+                "NOT checked: whether replicas differ, in which case the file may have the wrong replica's data. \
+                 'sihai status' shows that, but the status can't be read: {}",
+                printable(&why)
+            );
+            return false;
+        }
+    };
     for difference in &differences {
         errln!("The file may have the WRONG replica's data: {}", printable(difference));
     }
-    Ok(Exit::complete_if(contents.omitted.is_empty() && differences.is_empty()))
+    !differences.is_empty()
 }
 
 fn warn_of_lost_producers(streams: u64) {

@@ -113,3 +113,18 @@ fn a_forming_cluster_is_not_mistaken_for_a_wrong_password() {
     let rejected = status("wrong");
     assert!(rejected.err.contains("doesn't accept the user or the password"), "{}", rejected.err);
 }
+
+#[test]
+fn an_export_says_that_it_cannot_read_the_status() {
+    let dir = Dir::new("export-without-status");
+    let node = ready(start(&dir, "data", Ports::free(), None, &[]));
+    let user = ["ACL", "SETUSER", "exporter", "on", "nopass", "~*", "+@all", "-sihai"];
+    assert_eq!(node.client().call(&user), ok());
+    let (address, file) = (format!("--addr=127.0.0.1:{}", node.ports.client), dir.at("dump.rdb"));
+    let checked = run(&["export", &file, &address]);
+    assert_eq!((checked.code, checked.err.as_str()), (Some(0), ""));
+    let unchecked = run(&["export", &file, &address, "--overwrite", "--user", "exporter"]);
+    assert_eq!(unchecked.code, Some(0), "{}", unchecked.err);
+    assert!(unchecked.err.starts_with("NOT checked: whether replicas differ"), "{}", unchecked.err);
+    assert!(unchecked.err.contains("NOPERM"), "{}", unchecked.err);
+}

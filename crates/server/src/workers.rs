@@ -4,10 +4,11 @@
 //! An endless script blocks only its worker, until its budget is spent or its request times out. Some steps
 //! can't be interrupted (an operator on a huge string, the compiler, one slow command), so a supervisor
 //! replaces a worker that stays busy with a killed script.
+//!
+//! A panic on a worker stops the node (`logging::stop_on_panic`), as a panic on the engine's thread does.
 
 use shard::scripting::{ScriptRunner, ScriptTask};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -161,16 +162,9 @@ fn serve<T: Task>(queue: &Mutex<Receiver<T>>, status: &Mutex<Status>, done: &imp
         let next = lock(queue).recv();
         let Ok(mut task) = next else { return };
         lock(status).killed = Some(task.kill_flag());
-        let outcome = catch_unwind(AssertUnwindSafe(|| task.run(&mut state)));
+        task.run(&mut state);
         let is_replaced = std::mem::take(&mut *lock(status)).is_replaced;
-        match outcome {
-            Ok(()) => done(task),
-            Err(_) => {
-                // The script had no effect, and its client gets a timeout.
-                tracing::error!("a script made its worker panic; the worker continues with a fresh state");
-                state = T::State::default();
-            }
-        }
+        done(task);
         if is_replaced {
             return;
         }

@@ -71,11 +71,13 @@ impl Origin {
                 _ => Failure::transient(format!("no {kind} answers at {address}: {error}")),
             })?;
         if let Some(error) = connection.authenticate(&self.credentials).map_err(broke)? {
-            return Err(Failure::explained(address, &error, || {
-                format!(
+            return Err(match ErrorKind::of(&error) {
+                // A Redis that has no password, or is older than 6, rejects AUTH with a plain ERR.
+                ErrorKind::WrongPassword | ErrorKind::Other => Failure::permanent(format!(
                     "{address} doesn't accept the password, which comes from {flag} in the environment: {error}"
-                )
-            }));
+                )),
+                _ => refusal(&format!("{address} answers"), &error),
+            });
         }
         let pong = connection.call(&[b"PING"]).map_err(broke)?;
         if let Some(error) = pong.error() {

@@ -4,7 +4,7 @@
 //! - Identifiers and time: [`ids`], [`revision`], [`slot`], [`time`].
 //! - Replication: Raft log types ([`log`]); dots, causal contexts and range digests for CRDTs ([`causal`],
 //!   [`range`]).
-//! - Serialization: [`mod@codec`], [`compact`].
+//! - Serialization: [`mod@codec`], [`compact`]. Text for people: [`text`].
 //! - The interface through which commands access data: [`database`]. Their use of memory: [`meter`].
 //! - The sans-IO state machine trait of the protocols: [`core`].
 //! - Checking and simulation: [`mod@invariant`], [`marks`], [`bugs`], [`rng`].
@@ -56,6 +56,8 @@ pub mod revision;
 pub mod rng;
 /// Key-to-slot hashing.
 pub mod slot;
+/// Counts and bytes as text.
+pub mod text;
 /// Monotonic and wall-clock time, always passed in by the driver.
 pub mod time;
 /// Files that hold cold values.

@@ -5,22 +5,11 @@ use chrono::DateTime;
 use std::borrow::Cow;
 use std::time::Duration;
 
+pub use base::text::{agreeing, grouped, plural};
+
 /// A number of keys: `1 key`, `1,000 keys`.
 pub fn keys(count: u64) -> String {
-    format!("{} {}", grouped(count), if count == 1 { "key" } else { "keys" })
-}
-
-/// A number with thousands separators.
-pub fn grouped(count: u64) -> String {
-    let digits = count.to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    plural(count, "key")
 }
 
 /// A size in binary units: `1.5 KiB`.
@@ -138,7 +127,6 @@ mod tests {
 
     #[test]
     fn numbers_are_formatted_readably() {
-        assert_eq!([0, 999, 1000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
         assert_eq!([1, 2].map(keys), ["1 key", "2 keys"]);
         assert_eq!(bytes(1536), "1.5 KiB");
         let durations =

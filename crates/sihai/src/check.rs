@@ -1,6 +1,7 @@
 //! `sihai check`: verifies the directories of a stopped node and prints a report.
 
 use crate::Exit;
+use client::human::plural;
 use client::out;
 use server::disk::{self, RealDisk};
 use server::host;
@@ -58,8 +59,11 @@ fn render(report: &CheckReport) -> String {
         lines.push(format!("degraded     {}", report.degraded.join(", ")));
     }
     lines.push(format!(
-        "log          {} segments, {} bytes, {} batches, {} records",
-        report.segments, report.log_bytes, report.batches, report.records
+        "log          {}, {} bytes, {}, {}",
+        plural(report.segments as u64, "segment"),
+        report.log_bytes,
+        plural(report.batches, "batch"),
+        plural(report.records, "record")
     ));
     lines.extend(report.groups.iter().map(|(group, found)| {
         // The local group holds local databases and this node's replica of the available ones. No other node
@@ -73,7 +77,9 @@ fn render(report: &CheckReport) -> String {
 fn render_group(group: &GroupReport) -> String {
     let mut text = format!("replica {}, term {}, ", group.replica, group.term.0);
     text += &match group.snapshot {
-        Some((index, chunks, bytes)) => format!("snapshot at {} ({chunks} chunks, {bytes} bytes), ", index.0),
+        Some((index, chunks, bytes)) => {
+            format!("snapshot at {} ({}, {bytes} bytes), ", index.0, plural(chunks as u64, "chunk"))
+        }
         None => "no snapshot, ".to_string(),
     };
     text += &match group.last >= group.first {

@@ -17,7 +17,7 @@ use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
 use crate::restart::with_restarts;
 use client::connection::{Connection, Credentials};
-use client::human::{bytes, duration, keys, printable};
+use client::human::{agreeing, bytes, duration, keys, printable};
 use client::retry::Failure;
 use client::uninterrupted::Uninterrupted;
 use client::{errln, outln};
@@ -200,7 +200,7 @@ fn report(contents: &Contents, destination: &str, wanted_version: Option<u16>, t
          Functions are in it, too. Users (ACL LIST), and names and modes of databases (DATABASE LIST), are NOT: such a file has no place \
          for them, nor for search indexes",
         keys(contents.keys),
-        if contents.keys == 1 { "is" } else { "are" },
+        agreeing(contents.keys, "is", "are"),
         bytes(contents.bytes),
         duration(took)
     );

@@ -66,6 +66,7 @@ use crate::gateways::Gateways;
 use crate::load::evictions::Evictions;
 use crate::load::sender::{Existing, Target};
 use crate::progress::Progress;
+use client::human::agreeing;
 use client::outln;
 use estimate::Estimate;
 use input::Input;
@@ -206,7 +207,10 @@ fn import_file(context: &Context<'_>, path: &Path) -> Result<Exit, String> {
     let mut progress = Progress::new(reader.position(), input.total_bytes);
     if let Some(state) = &earlier {
         let done = client::human::keys(state.counts.imported);
-        progress.print_line(&format!("going on where an earlier import stopped: {done} were in"));
+        progress.print_line(&format!(
+            "going on where an earlier import stopped: {done} {} in",
+            agreeing(state.counts.imported, "was", "were")
+        ));
     }
     let mut run =
         Run::new(&target, mapping, arguments.connections.into(), context.estimate.as_ref(), progress)?;
@@ -237,7 +241,7 @@ fn earlier_import(path: &Path, target: &Target, mapping: DbMapping) -> Result<Op
     }
     if !state.traces.matches(&mut target.connect()?).map_err(|error| target.failed(&error))? {
         return Err(format!(
-            "{} says that {} are in already, but they aren't: {} was emptied since then, or is another cluster. Give --restart to start over",
+            "{} says that the target has {} already, but it hasn't: {} was emptied since then, or is another cluster. Give --restart to start over",
             path.display(),
             client::human::keys(state.counts.imported),
             target.address

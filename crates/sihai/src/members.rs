@@ -7,7 +7,7 @@ use crate::endpoint::Endpoint;
 use crate::query::{fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
 use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
-use client::human::{duration, printable};
+use client::human::{agreeing, duration, plural, printable};
 use client::retry::Failure;
 use client::{errln, out, outln};
 use resp::ErrorKind;
@@ -127,7 +127,7 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
         Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
             _ if !report.draining => format!("node {id} hasn't begun to drain"),
             0 => format!("node {id} leads nothing, and waits for its clients to move"),
-            leads => format!("node {id} hands over {leads} leaderships"),
+            leads => format!("node {id} hands over {}", plural(leads as u64, "leadership")),
         }),
         Err(_) => is_listening(address).then(|| format!("node {id} answers its last commands")),
     };
@@ -198,8 +198,10 @@ pub(crate) fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Opti
         }
     }
     let (count, all) = (moving.len(), report.groups.len());
-    (count > 0)
-        .then(|| format!("{count} of {all} groups still have a replica to move{}", String::from_iter(causes)))
+    let have = agreeing(count as u64, "has", "have");
+    (count > 0).then(|| {
+        format!("{count} of {all} groups still {have} a replica to move{}", String::from_iter(causes))
+    })
 }
 
 fn has_removed_voter(report: &Report, group: &Group) -> bool {

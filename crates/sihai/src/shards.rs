@@ -7,7 +7,7 @@ use crate::query::{fetch_leaders_view, gather_peer_reports, leaders_view};
 use catalog::state::splits::SHARDS_MAX;
 use clap::Subcommand;
 use client::connection::Credentials;
-use client::human::{self, grouped};
+use client::human::{self, grouped, plural};
 use client::{errln, out, outln};
 use status::json::{Group, Report};
 use std::time::{Duration, Instant};
@@ -75,7 +75,8 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     let shards = by_slots(&report).len() + usize::from(open_split(&report).is_some());
     if count < shards {
         return Err(format!(
-            "the cluster has {shards} shards, and shards can't be merged. For fewer, restore a backup into a new cluster"
+            "the cluster has {}, and shards can't be merged. For fewer, restore a backup into a new cluster",
+            plural(shards as u64, "shard")
         ));
     }
     let mut refusal = None;
@@ -117,7 +118,7 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     })?;
     refusal.map_or(Ok(()), Err)?;
     let shards = by_slots(&report).len();
-    outln!("The cluster has {shards} {}.", if shards == 1 { "shard" } else { "shards" });
+    outln!("The cluster has {}.", plural(shards as u64, "shard"));
     for node in report.nodes.iter().filter(|node| !node.me && !node.linked) {
         errln!("node {} is down: the shards are spread further when it returns", node.id);
     }

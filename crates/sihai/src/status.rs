@@ -4,7 +4,7 @@
 use crate::Exit;
 use crate::cli::{NodeArgs, Status};
 use crate::query::{fetch_json, gather_peer_reports, parse};
-use client::human::{bytes, duration, printable, table};
+use client::human::{bytes, duration, plural, printable, table};
 use client::{out, outln};
 use status::health::{Assessment, Health, PeerReports, silence_ms};
 use status::json::{Group, Report};
@@ -131,7 +131,8 @@ fn available(report: &Report) -> String {
         let percent = (fetched.min(all) * 100).checked_div(all).unwrap_or(100);
         let _ = writeln!(
             text,
-            "Available databases: fetching what this node has missed from {sources} nodes, {percent}% done"
+            "Available databases: fetching what this node has missed from {}, {percent}% done",
+            plural(sources as u64, "node")
         );
     }
     for lag in available.copies.iter().filter(|lag| lag.missing.is_some_and(|missing| missing > 0)) {
@@ -139,14 +140,13 @@ fn available(report: &Report) -> String {
             .age_ms
             .map(|age| format!(", the first {} old", duration(Duration::from_millis(age))))
             .unwrap_or_default();
-        let missing = lag.missing.unwrap_or_default();
+        let missing = plural(lag.missing.unwrap_or_default(), "change");
         // A node runs anti-entropy with one peer per second, so this figure may be out of date.
         let reported = lag
             .heard_ms
             .map(|reported| format!(", by what it said {} ago", duration(Duration::from_millis(reported))))
             .unwrap_or_default();
-        let _ =
-            writeln!(text, "Available databases: node {} lacks {missing} changes{age}{reported}", lag.node);
+        let _ = writeln!(text, "Available databases: node {} lacks {missing}{age}{reported}", lag.node);
     }
     if !text.is_empty() {
         text.push('\n');
@@ -175,8 +175,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
         let lag = match lags.get(&node.id).copied().flatten() {
             None => "?".to_string(),
             Some(0) => "none".to_string(),
-            Some(1) => "1 entry".to_string(),
-            Some(lag) => format!("{lag} entries"),
+            Some(lag) => plural(lag, "entry"),
         };
         let clock = node.clock_ahead_ms.map_or("-".to_string(), |ahead| format!("{ahead:+} ms"));
         let (leads, copies) = (node.leads.to_string(), node.copies.to_string());

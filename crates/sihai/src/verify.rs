@@ -7,7 +7,7 @@ use crate::gateways::Gateways;
 use crate::progress::Progress;
 use crate::query;
 use client::connection::{Connection, Credentials};
-use client::human::{self, printable};
+use client::human::{self, plural, printable};
 use client::retry::{Failure, retry};
 use client::{errln, outln};
 use resp::Frame;
@@ -39,7 +39,8 @@ pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
             break (comparison, report);
         }
         let (shards, keys) = (comparison.shards, human::keys(comparison.keys));
-        progress.show_waiting(&format!("compared {shards} of {} shards, {keys}", report.shards));
+        progress
+            .show_waiting(&format!("compared {shards} of {}, {keys}", plural(report.shards.into(), "shard")));
         if last.replace(comparison.clone()) != Some(comparison) {
             changed_at = Instant::now();
         } else if changed_at.elapsed() > STALL_TIMEOUT {
@@ -57,7 +58,9 @@ pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
         _ if report.copies_wanted == 1 => {
             outln!("Each shard has one replica, so there is nothing to compare.")
         }
-        (true, true) => outln!("All replicas of {} shards are equal: {keys}.", report.shards),
+        (true, true) => {
+            outln!("All replicas of {} are equal: {keys}.", plural(report.shards.into(), "shard"))
+        }
         (true, false) => outln!("The replicas that have answered are equal: {keys}."),
     }
     Ok(Exit::complete_if(comparison.omissions.is_empty()))

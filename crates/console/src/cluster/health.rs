@@ -125,6 +125,7 @@ impl Wording<'_> {
     /// The problem as a part of a sentence.
     fn clause(&self, problem: &Problem) -> String {
         let (language, all) = (self.viewer.language, self.report.shards);
+        let all_shards = plural(all.into(), "shard");
         let on = |node: &u32, english: &'static str, chinese: &'static str| {
             language.pick(english, chinese).replace("{node}", &self.viewer.node_name(*node))
         };
@@ -144,13 +145,13 @@ impl Wording<'_> {
             Problem::NoLeader { shards, without_majority: 0 } => {
                 tr!(
                     language,
-                    "no leader in {shards} of {all} shards",
+                    "no leader in {shards} of {all_shards}",
                     "{all} 个分片中有 {shards} 个没有领导者"
                 )
             }
             Problem::NoLeader { without_majority, .. } => tr!(
                 language,
-                "no majority for {without_majority} of {all} shards: their keys can't be used here",
+                "no majority for {without_majority} of {all_shards}, whose keys can't be used here",
                 "{all} 个分片中有 {without_majority} 个失去多数派：它们的键在此不可用"
             ),
             Problem::ShardStopped { shard } => {

@@ -43,7 +43,7 @@ pub(crate) fn render(viewer: &Viewer, trace: &Trace) -> Markup {
                 }
                 li.playhead aria-hidden="true" { i {} }
             }
-            @if hidden > 0 { p.muted { (tr!(language, "{hidden} more steps are in the raw trace.", "另有 {hidden} 步，见原始追踪。")) } }
+            @if hidden > 0 { p.muted { (tr!(language, "Further steps in the raw trace: {hidden}.", "另有 {hidden} 步，见原始追踪。")) } }
             details {
                 summary { (language.pick("Raw trace", "原始追踪")) }
                 p.muted {

@@ -1,6 +1,7 @@
 //! A bounded queue between the threads that log and the thread that writes the log. If the log's reader stops
 //! reading, lines are dropped and no engine blocks.
 
+use base::text::{agreeing, plural};
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,7 +31,8 @@ impl LogQueue {
                 // The log's disk may be full, or its reader may be gone.
                 let _ = sink.write_all(&lines);
                 if dropped > 0 {
-                    tracing::warn!("{dropped} log lines were dropped, because the log wasn't read in time");
+                    let (lines, were) = (plural(dropped, "log line"), agreeing(dropped, "was", "were"));
+                    tracing::warn!("{lines} {were} dropped, because the log wasn't read in time");
                 }
                 shared.state().is_writing = false;
                 shared.0.1.notify_all();

@@ -9,7 +9,7 @@ use crate::progress::Progress;
 use backup::inventory::{Condition, Inventory, Listed, Scope, StoredFull};
 use base::UnixMillis;
 use catalog::backup::Location;
-use client::human::{bytes, grouped, printable};
+use client::human::{agreeing, bytes, plural, printable};
 use client::outln;
 use server::archive::store::Store;
 use server::clock;
@@ -60,12 +60,20 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
     if !is_dry_run {
         store.delete(expired.iter().map(|object| object.name.as_str()))?;
     }
-    outln!("{} {}.", amount(&expired), if is_dry_run { "would be deleted" } else { "were deleted" });
+    outln!(
+        "{} {}.",
+        amount(&expired),
+        if is_dry_run {
+            "would be deleted"
+        } else {
+            agreeing(expired.len() as u64, "was deleted", "were deleted")
+        }
+    );
     Ok(Exit::complete_if(is_clean))
 }
 
 fn amount(objects: &[&Listed]) -> String {
-    format!("{} objects ({})", grouped(objects.len() as u64), bytes(size_of_all(objects.iter().copied())))
+    format!("{} ({})", plural(objects.len() as u64, "object"), bytes(size_of_all(objects.iter().copied())))
 }
 
 /// Reads each cluster's full backups from the newest down, until one has the right checksums, and marks the

@@ -1,5 +1,6 @@
 //! Lengths of time for backups, which reach from seconds to years: `90m`, `1h30m`, `2w`, `1.5y`.
 
+use client::human::agreeing;
 use status::backup::BackupSettings;
 use std::fmt;
 use std::str::FromStr;
@@ -94,7 +95,7 @@ impl FromStr for Keep {
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (count, (_, _, word, _)) = self.in_unit();
-        write!(f, "{count} {word}{}", if count == 1 { "" } else { "s" })
+        write!(f, "{count} {word}{}", agreeing(count, "", "s"))
     }
 }
 

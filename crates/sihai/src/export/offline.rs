@@ -5,7 +5,7 @@ use super::arguments::Export;
 use super::destination::Destination;
 use crate::Exit;
 use crate::recover::{self, report};
-use client::human::{bytes, keys, printable};
+use client::human::{agreeing, bytes, keys, printable};
 use client::{errln, outln};
 use keyspace::rdb::file::Writer;
 use keyspace::rdb::{VERSION, VERSION_FIELD_EXPIRY};
@@ -41,7 +41,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         "{} {} in {} ({}, RDB version {version}), as of each shard's last entry on disk\n\
          Functions are in it, too. Users, and names and modes of databases, are NOT: such a file has no place for them, nor for search indexes",
         keys(count),
-        if count == 1 { "is" } else { "are" },
+        agreeing(count, "is", "are"),
         destination.name(),
         bytes(size),
     );

@@ -15,7 +15,7 @@ use super::report::{skipped_line, unreadable};
 use crate::load::plan::Command;
 use crate::progress::Progress;
 use base::UnixMillis;
-use client::human::{grouped, quoted};
+use client::human::{plural, quoted};
 use keyspace::rdb::STRING_BYTES_MAX;
 use keyspace::rdb::file::{Item, Key, Reader, Skipped, Writer};
 use server::clock;
@@ -135,9 +135,9 @@ impl Replay {
                 ));
             }
             let line = format!(
-                "NOT taken: the last {} bytes of {}, an incomplete command or transaction. Either the server crashed while writing \
+                "NOT taken: the last {} of {}, an incomplete command or transaction. Either the server crashed while writing \
                  it, or this copy is truncated",
-                grouped(commands.position - position),
+                plural(commands.position - position, "byte"),
                 part.name
             );
             self.skipped.push((None, line));

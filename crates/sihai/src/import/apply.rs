@@ -18,7 +18,7 @@ use crate::load::held::HeldValue;
 use crate::load::plan::{Command, RestorePlan, to_command};
 use crate::load::sender::Target;
 use base::UnixMillis;
-use client::human::quoted;
+use client::human::{plural, quoted};
 use keyspace::rdb::file::Key;
 use resp::Frame;
 use server::clock;
@@ -155,7 +155,8 @@ impl<'a> Applier<'a> {
                 self.link.scan(database, |page| count += page.len() as u64)?;
             }
             if count < wanted {
-                lines.push(format!("NOT exact: database {database} of the target has {count} keys, and the origin has {wanted} for it. \
+                let keys = plural(count, "key");
+                lines.push(format!("NOT exact: database {database} of the target has {keys}, and the origin has {wanted} for it. \
                      --verify names the others"));
             }
         }

@@ -11,7 +11,7 @@ use super::live::Shared;
 use super::report::inexact;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
-use client::human::grouped;
+use client::human::plural;
 use client::retry::{Failure, RETRY_TIMEOUT, retry};
 use resp::push_command;
 use std::io::{ErrorKind, Write};
@@ -187,10 +187,8 @@ impl Stream<'_, '_> {
             })
         });
         continued.map_err(|failure| {
-            let applied = grouped(self.applier.applied);
-            inexact(format!(
-                "{cause}, and only its complete transactions are applied ({applied} commands): {failure}"
-            ))
+            let applied = plural(self.applier.applied, "command");
+            inexact(format!("{cause}, and only its complete transactions are applied ({applied}): {failure}"))
         })?;
         (self.acknowledger, self.received_at) = (Acknowledger::new(self.sync)?, Instant::now());
         self.progress.print_line("the origin continues, and no change is lost");

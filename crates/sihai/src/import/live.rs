@@ -21,7 +21,7 @@ use crate::load::Counts;
 use crate::origin::Origin;
 use crate::progress::Progress;
 use client::connection::{Connection, Credentials};
-use client::human::grouped;
+use client::human::{agreeing, plural};
 use client::tls::ConnectorOptions;
 use client::{errln, outln};
 use keyspace::rdb::file::Reader;
@@ -220,8 +220,8 @@ impl<'a> LiveImport<'a> {
         errln!("copying all masters of a Redis Cluster: {}", addresses.join(", "));
         let unassigned = cluster::unassigned(masters);
         if unassigned > 0 {
-            let slots = grouped(unassigned as u64);
-            errln!("NOT taken: any keys of the {slots} slots for which that node knows no master");
+            let slots = plural(unassigned as u64, "slot");
+            errln!("NOT taken: any keys of the {slots} for which that node knows no master");
             self.shared.mark_incomplete();
         }
         let moved = |change| self.shared.fail(format!("{change}.\nNOT complete: {START_OVER}"));
@@ -318,7 +318,11 @@ impl<'a> LiveImport<'a> {
             (followed, released) => released.and(followed)?,
         };
         let label = label.map(|address| format!("{address}: ")).unwrap_or_default();
-        outln!("{label}stopped at offset {offset}: {} commands were applied", grouped(applier.applied));
+        outln!(
+            "{label}stopped at offset {offset}: {} {} applied",
+            plural(applier.applied, "command"),
+            agreeing(applier.applied, "was", "were")
+        );
         self.confirm_keys(origin, &Vec::from_iter(applier.tracking.unconfirmed));
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Counts of the keys that were read, by outcome.
 
-use client::human::{duration, grouped, keys};
+use client::human::{agreeing, duration, grouped, keys, plural};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -42,18 +42,21 @@ impl Counts {
 
     /// Describes the counts in one line.
     pub fn describe(&self) -> String {
-        let mut text = format!("{} of {} are in", grouped(self.imported), keys(self.read));
+        let is_in = agreeing(if self.read == 1 { 1 } else { self.imported }, "is", "are");
+        let mut text = format!("{} of {} {} in", grouped(self.imported), keys(self.read), is_in);
         let parts = [
-            (self.kept, "existed already and were kept"),
+            (self.kept, agreeing(self.kept, "existed already and was kept", "existed already and were kept")),
             (self.expired, "had expired"),
-            (self.unwanted, "are of other databases"),
+            (self.unwanted, agreeing(self.unwanted, "is of another database", "are of other databases")),
             (self.unreadable, "could NOT be read (see above)"),
         ];
         for (count, what) in parts.into_iter().filter(|(count, _)| *count > 0) {
             text += &format!(", {} {what}", grouped(count));
         }
         if self.left_out > 0 {
-            text += &format!("; {} other things were NOT taken (see above)", grouped(self.left_out));
+            let (things, were) =
+                (plural(self.left_out, "other thing"), agreeing(self.left_out, "was", "were"));
+            text += &format!("; {things} {were} NOT taken (see above)");
         }
         text
     }
@@ -74,6 +77,11 @@ mod tests {
     fn summary_reports_missing_keys() {
         let counts = Counts { read: 5, imported: 2, expired: 1, unreadable: 2, ..Counts::default() };
         assert_eq!(counts.describe(), "2 of 5 keys are in, 1 had expired, 2 could NOT be read (see above)");
+        let one = Counts { read: 1, kept: 1, left_out: 1, ..Counts::default() };
+        assert_eq!(
+            one.describe(),
+            "0 of 1 key is in, 1 existed already and was kept; 1 other thing was NOT taken (see above)"
+        );
         assert!(counts.is_incomplete());
     }
 }

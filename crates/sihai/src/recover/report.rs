@@ -2,7 +2,7 @@
 
 use base::{DatabaseId, GroupId, UnixMillis};
 use catalog::state::databases::{Mode, is_available};
-use client::human::{self, DateStyle, grouped, keys, printable, quoted};
+use client::human::{self, DateStyle, agreeing, grouped, keys, printable, quoted};
 use recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -205,8 +205,9 @@ fn damage(plan: &Plan, name: &str, report: &ReplicaReport) -> Vec<String> {
     }
     let (count, chunks) = (snapshot.lost.iter().filter(|number| **number > 0).count(), snapshot.chunks);
     if count > 0 {
+        let (are, them) = (agreeing(count as u64, "is", "are"), agreeing(count as u64, "it", "them"));
         lost.push(format!(
-            "{count} of the {chunks} chunks of the snapshot are unreadable. The keys in them are lost, and \
+            "{count} of the {chunks} chunks of the snapshot {are} unreadable. The keys in {them} are lost, and \
              can't be named; later writes find them missing"
         ));
     }
@@ -311,7 +312,7 @@ fn slots(plan: &Plan, shard: GroupId) -> String {
 
 fn shard_list(shards: &[GroupId]) -> String {
     let numbers: Vec<String> = shards.iter().map(|shard| shard.0.to_string()).collect();
-    format!("{} {}", if shards.len() == 1 { "shard" } else { "shards" }, numbers.join(", "))
+    format!("{} {}", agreeing(shards.len() as u64, "shard", "shards"), numbers.join(", "))
 }
 
 fn database(plan: &Plan, id: DatabaseId) -> String {

@@ -347,7 +347,7 @@ impl<'a> Writer<'a> {
             };
             let (found, sent) = (grouped(found), human::keys(sent.total()));
             return Err(format!(
-                "database {index} has only {found} of the {sent} that were restored. The others were {cause}"
+                "database {index} has only {found} of the {sent} restored. The others were {cause}"
             ));
         }
         self.save(destination, cluster)?;

@@ -119,7 +119,7 @@ fn problems_come_first() {
     assert!(text.contains("7       ?    -3 ms"), "how far the others' copies are isn't known: {text}");
     status.groups[4].leader = None;
     let text = rendered(&status);
-    assert!(text.starts_with("1 of 6 shards have no leader"), "{text}");
+    assert!(text.starts_with("1 of 6 shards has no leader"), "{text}");
     assert!(text.contains("nobody"), "{text}");
 }
 

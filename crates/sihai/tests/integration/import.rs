@@ -244,7 +244,7 @@ fn unsupported_values_are_reported_and_the_rest_is_imported() {
     let output = fixture.import(&[&fixture.file("dump.rdb", &file)]);
     assert_eq!(output.code, Some(3), "{}", output.err);
     assert!(output.err.contains("NOT taken: \"empty\" of database 0"), "{}", output.err);
-    assert!(output.out.contains("1 of 2 keys are in, 1 could NOT be read"), "{}", output.out);
+    assert!(output.out.contains("1 of 2 keys is in, 1 could NOT be read"), "{}", output.out);
 }
 
 /// All keys of a file, sorted, with normalized values.

@@ -7,6 +7,7 @@ use super::links::Links;
 use super::{Health, spare_voters, subject};
 use crate::json::{Group, Node, Report};
 use base::NodeId;
+use base::text::{agreeing, plural};
 use env::faults::Fault;
 use env::peer::{cap_warning, database_warning, disk_warning, refusal_warning};
 use std::collections::BTreeSet;
@@ -183,8 +184,11 @@ impl<'a> Examination<'a> {
         let lost = Vec::from_iter(self.shards.iter().filter(|shard| is_leaderless(shard.group)));
         if let shards @ 1.. = lost.len() {
             let without_majority = lost.iter().filter(|shard| spare_voters(asked, shard).is_none()).count();
+            let (have, their) =
+                (agreeing(shards as u64, "has", "have"), agreeing(shards as u64, "its", "their"));
+            let all = plural(all as u64, "shard");
             let text = format!(
-                "{shards} of {all} shards have no leader that this node knows of: their keys can't be used here."
+                "{shards} of {all} {have} no leader that this node knows of: {their} keys can't be used here."
             );
             self.add(Problem::NoLeader { shards, without_majority }, &text);
         }
@@ -211,6 +215,7 @@ impl<'a> Examination<'a> {
             _ if self.findings.iter().any(|it| it.problem.health() == Health::Down) => String::new(),
             0 => ": every shard could still lose one more".into(),
             at_risk if at_risk == self.shards.len() => ": if one more is lost, shards stop".into(),
+            1 => ": if one more is lost, 1 shard may stop".into(),
             at_risk => format!(": if one more is lost, some of {at_risk} shards may stop"),
         };
         self.add(Problem::Missing(missing), &format!("{names} linked{risk}"));

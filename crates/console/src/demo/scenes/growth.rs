@@ -78,10 +78,11 @@ async fn report(stage: &Stage<'_>, cluster: &Cluster) {
     let facts = cluster.members.iter().map(|member| {
         let holds = |shard: &&Shard| shard.replicas.iter().any(|it| it.voter && it.node == member.id);
         let (kept, led) = (cluster.shards().filter(holds).count(), member.leads);
+        let shards = crate::format::plural(kept as u64, "shard");
         Fact {
             node: member.id,
             tone: Tone::Good,
-            text: text!("keeps {kept} shards, leads {led}", "保管 {kept} 个分片，领导 {led} 个"),
+            text: text!("keeps {shards}, leads {led}", "保管 {kept} 个分片，领导 {led} 个"),
         }
     });
     stage

@@ -64,7 +64,7 @@ pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
     let wrong = stamps.iter().filter(|stamps| **stamps != 1).count();
     if wrong > 0 {
         return Err(Failure(text!(
-            "{wrong} crates don't have exactly one stamp.",
+            "Crates without exactly one stamp: {wrong}.",
             "有 {wrong} 箱盖的不是恰好一个章。"
         )));
     }

@@ -253,7 +253,7 @@ fn status_check_exit_code_tracks_cluster_health() {
     let mut nodes = Timing::SlowElections.cluster(&dir, 3);
     common::wait_voters(&nodes[0], 3);
     let address = format!("127.0.0.1:{}", nodes[0].ports.client);
-    for (code, text) in [(0, "All is well"), (3, "Every shard serves, but"), (1, "have no leader")] {
+    for (code, text) in [(0, "All is well"), (3, "Every shard serves, but"), (1, "no leader that")] {
         wait_for(text, || {
             let output = run(&["status", "--check", "--addr", &address]);
             (output.code == Some(code) && output.out.contains(text)).then_some(())

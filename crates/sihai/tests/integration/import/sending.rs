@@ -222,7 +222,7 @@ fn an_import_survives_sigstop_while_awaiting_a_reply() {
     suspend.send(Pid::from_child(&importer)).expect("the node waits");
     let output = importer.wait_with_output().expect("it is ours").stderr;
     let output = String::from_utf8_lossy(&output);
-    assert!(output.contains("its complete transactions are applied (1 commands)"), "{output}");
+    assert!(output.contains("its complete transactions are applied (1 command)"), "{output}");
 }
 
 /// A Redis disconnects a replica that is silent for a minute.

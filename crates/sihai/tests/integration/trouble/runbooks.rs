@@ -271,7 +271,7 @@ fn two_of_three_are_gone() {
     wait_replicated(&machines.nodes.values().collect::<Vec<_>>());
     machines.node("b").kill();
     machines.node("c").kill();
-    machines.execute("a$ until sihai status | grep '1 of 1 shards have no leader'; do sleep 1; done");
+    machines.execute("a$ until sihai status | grep '1 of 1 shard has no leader'; do sleep 1; done");
     machines.execute("a$ until sihai status | grep 'nodes 2, 3 aren.t linked'; do sleep 1; done");
 
     machines.follow(OUTAGES, "A lost majority");

@@ -487,13 +487,10 @@ impl Element {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use base::text::hex;
 
     const A: Origin = Origin { node: NodeId(1), incarnation: 0x0102_0304_0506_0708 };
     const B: Origin = Origin { node: NodeId(300), incarnation: 9 };
-
-    fn hex(bytes: &[u8]) -> alloc::string::String {
-        bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect()
-    }
 
     /// Code that checks only the first byte would take it for a live counter.
     #[test]

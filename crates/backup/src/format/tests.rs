@@ -1,6 +1,7 @@
 //! Golden tests of the objects' names and contents.
 
 use super::*;
+use base::text::hex;
 use base::{Payload, Revision, SessionId};
 use twophase::Timestamp;
 
@@ -11,10 +12,6 @@ fn mark() -> Mark {
     let session = SessionId { node: NodeId(5), incarnation: 6 };
     let committed = vec![TxId { timestamp: Timestamp(4), session, sequence: 7 }];
     Mark { time: UnixMillis(9), indexes: vec![Index(2), Index(3)], committed, revision: Revision(8) }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl PasswordDigest {
 
     /// The digest as 64 hex digits.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        base::text::hex(&self.0)
     }
 
     /// Compares in constant time.

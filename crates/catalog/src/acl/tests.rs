@@ -6,6 +6,7 @@ use crate::acl::permissions::{Access, Denied};
 use crate::acl::rules::{self, Rule};
 use base::Rng;
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use bytes::Bytes;
 
 /// A new user with these rules applied.
@@ -342,7 +343,6 @@ fn users_round_trip_through_description_and_encoding() {
 
 #[test]
 fn rule_and_user_encodings_are_stable() {
-    let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let digest = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
     for (rule, expected) in [
         ("on", "01".to_string()),
@@ -366,11 +366,11 @@ fn rule_and_user_encodings_are_stable() {
         ("&a", "130100000061".to_string()),
     ] {
         let rule = Rule::parse(rule.as_bytes()).expect(rule);
-        assert_eq!(hex(rule.to_bytes()), expected, "{rule}");
+        assert_eq!(hex(&rule.to_bytes()), expected, "{rule}");
         assert_eq!(Rule::from_bytes(rule.to_bytes()), Ok(rule));
     }
     let expected = format!("0501000000{digest}020100000000030000006765740000000000000000 00000000");
-    assert_eq!(hex(user("on >abc ~* -get").to_bytes()), expected.replace(' ', ""));
+    assert_eq!(hex(&user("on >abc ~* -get").to_bytes()), expected.replace(' ', ""));
     for bad in [&[0u8][..], &[20], &[13, 2], &[6, 1]] {
         assert!(Rule::from_bytes(Bytes::copy_from_slice(bad)).is_err());
     }

@@ -322,6 +322,7 @@ mod tests {
     use crate::command::CatalogOutcome::{self, Done, SwapConflict, SwapOpened};
     use crate::state::InitialCluster;
     use base::codec::{Decode, Encode};
+    use base::text::hex;
     use base::{DatabaseId, DatabaseIndex, MappingEpoch, NodeId};
 
     fn open() -> SwapStep {
@@ -392,7 +393,6 @@ mod tests {
 
     #[test]
     fn steps_and_state_11_have_their_golden_bytes() {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(1), 77, [3, 4]);
         let opened = "01000000 01000000 00000000 03000000";
         for (step, golden) in [

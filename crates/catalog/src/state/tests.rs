@@ -10,6 +10,7 @@ use crate::state::databases::{DATABASES, Mode};
 use crate::state::placement::VOTERS;
 use crate::state::scripts::{LOADED_BYTES_MAX, LOADED_MAX, LibraryRecord, RestorePolicy, ScriptStore};
 use base::codec::{Decode, DecodeError, Encode};
+use base::text::hex;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, ReplicaId, Rng};
 use bytes::Bytes;
 use script::{Flags, Function, Sha};
@@ -414,7 +415,6 @@ fn unreachable_states_fail_to_decode() {
 
 #[test]
 fn command_and_outcome_encodings_are_stable() {
-    let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let request = JoinRequest {
         zone: None,
         host: None,
@@ -473,7 +473,7 @@ fn command_and_outcome_encodings_are_stable() {
         (CatalogCommand::FlushScripts, "010f".to_string()),
     ];
     for (command, expected) in commands {
-        assert_eq!(hex(command.to_bytes()), expected, "{command:?}");
+        assert_eq!(hex(&command.to_bytes()), expected, "{command:?}");
         assert_eq!(CatalogCommand::from_bytes(command.to_bytes()), Ok(command));
     }
     let outcomes = [
@@ -484,7 +484,7 @@ fn command_and_outcome_encodings_are_stable() {
         (CatalogOutcome::Deleted(2), "010502000000"),
     ];
     for (outcome, expected) in outcomes {
-        assert_eq!(hex(outcome.to_bytes()), expected, "{outcome:?}");
+        assert_eq!(hex(&outcome.to_bytes()), expected, "{outcome:?}");
     }
     assert!(CatalogCommand::from_bytes(Bytes::from_static(&[1, 99])).is_err());
     assert!(CatalogCommand::from_bytes(Bytes::from_static(&[9, 6, 0, 0, 0, 0])).is_err());
@@ -526,7 +526,7 @@ fn state_encoding_is_stable() {
     apply(&mut catalog, CatalogCommand::LoadScript { text: Bytes::from_static(b"forgotten") });
     apply(&mut catalog, CatalogCommand::FlushScripts);
     apply(&mut catalog, CatalogCommand::LoadScript { text: Bytes::from_static(b"return 1") });
-    let written: String = catalog.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+    let written = hex(&catalog.to_bytes());
     let golden: String = include_str!("golden/state-3.hex").split_whitespace().collect();
     assert_eq!(written, golden, "the state is written otherwise than version 3 says");
     assert_eq!(Catalog::from_bytes(catalog.to_bytes()).as_ref(), Ok(&catalog));
@@ -608,23 +608,22 @@ fn oldest_loaded_scripts_are_evicted() {
 
 #[test]
 fn split_encodings_are_stable() {
-    let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut catalog = bootstrapped(1);
     catalog.version = 20;
     let begin = CatalogCommand::BeginSplit { parent: GroupId(1), at: base::Slot::new(258) };
     let finish = CatalogCommand::FinishSplit { child: GroupId(3), origin: base::Index(9) };
-    assert!(hex(begin.to_bytes()).ends_with("2001000000010201"));
-    assert!(hex(finish.to_bytes()).ends_with("21030000000900000000000000"));
+    assert!(hex(&begin.to_bytes()).ends_with("2001000000010201"));
+    assert!(hex(&finish.to_bytes()).ends_with("21030000000900000000000000"));
 
     let outcome = apply(&mut catalog, begin.clone());
-    assert_eq!(hex(outcome.to_bytes()), "010803000000");
+    assert_eq!(hex(&outcome.to_bytes()), "010803000000");
     assert!(
         matches!(apply(&mut catalog, begin), CatalogOutcome::Rejected(why) if why.text().contains("being split"))
     );
     let open = "02000000 01 01000000 03000000 0201 ff3f 00000000";
     let finished = "02000000 00 01000000 03000000 0900000000000000";
     for end in [open, finished, finished] {
-        let state = hex(catalog.to_bytes());
+        let state = hex(&catalog.to_bytes());
         assert!(state.starts_with("08") && state.ends_with(&end.replace(' ', "")), "{state}");
         assert_eq!(Catalog::from_bytes(catalog.to_bytes()).as_ref(), Ok(&catalog));
         apply(&mut catalog, finish.clone());

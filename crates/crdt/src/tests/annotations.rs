@@ -5,6 +5,7 @@ use super::*;
 use crate::encoding::{Item, Part};
 use base::Rng;
 use base::database::annotations::{ANNOTATED_BYTES_MAX, AnnotatedString};
+use base::text::hex;
 
 impl Replica {
     /// Whether an existing key is annotated.
@@ -218,7 +219,7 @@ fn annotation_encoding_is_stable() {
     let annotations = a
         .materialized
         .between(DATABASE, 0, u64::MAX)
-        .map(|annotated| (annotated.key, formats::hex(annotated.annotation)));
+        .map(|annotated| (annotated.key, hex(annotated.annotation)));
     let annotations: BTreeMap<&[u8], String> = annotations.collect();
     let golden = |text: &str| text.replace(' ', "");
     assert_eq!(annotations[&b"k"[..]], golden("01 0100000000000000 0200000000000000 13 01 00000168e5cf8b01"));

@@ -5,6 +5,7 @@ use super::generations::{assert_all, assert_no_state, replicas, share, wait};
 use super::*;
 use crate::bugs::Bugs;
 use base::database::EventClasses;
+use base::text::hex;
 use std::vec;
 
 /// The ways to give the field `f` the value 5.
@@ -245,7 +246,7 @@ fn field_ttl_encoding_is_stable() {
     let field = Part::Field(b"f");
     let payload = &a.store.elements(a.store.locate(DATABASE, b"k", field))[2].payload;
     let golden = "8b ac02 0000010000000000 01 09 00 010100000000000000 818004 01 010100000000000000 03";
-    assert_eq!(payload.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden.replace(' ', ""));
+    assert_eq!(hex(&payload), golden.replace(' ', ""));
     let accepts =
         |part: Part<'_>, bytes| Payload::decode(bytes, a.store.origin).is_ok_and(|it| part.accepts(&it));
     assert!(accepts(field, &payload[..]) && !accepts(field, &payload[..payload.len() - 1]));

@@ -1,9 +1,6 @@
 use super::*;
 use base::Rng;
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
+use base::text::hex;
 
 /// A replica and its deltas, which cover every type, removals and a flush.
 fn sample() -> (Replica, Vec<Delta>) {

@@ -4,6 +4,7 @@ use super::cases::{assert_rule_needed, replicas};
 use super::*;
 use crate::bugs::Bugs;
 use base::Rng;
+use base::text::hex;
 
 const KEYS: usize = 12;
 
@@ -291,9 +292,9 @@ fn staged_encoding_is_stable() {
     a.run_batch(&["SADD s m"]);
     b.repair_range(&Range::ALL, &a);
     let (range, bytes) = a.extract(&Range::ALL, usize::MAX);
-    let range = formats::hex(&base::codec::Encode::to_bytes(&range));
-    let golden = format!("0102 00 08{range} {:02x}{}", bytes.len(), formats::hex(&bytes));
-    assert_eq!(formats::hex(&b.backup().store_chunks[1]), golden.replace(' ', ""));
+    let range = hex(&base::codec::Encode::to_bytes(&range));
+    let golden = format!("0102 00 08{range} {:02x}{}", bytes.len(), hex(&bytes));
+    assert_eq!(hex(&b.backup().store_chunks[1]), golden.replace(' ', ""));
 }
 
 #[test]
@@ -302,5 +303,5 @@ fn deferred_encoding_is_stable() {
     a.run_batch(&["SADD s m"]);
     let early = a.flush_and_add(0);
     b.merge_all(&[&early]);
-    assert_eq!(formats::hex(&b.backup().store_chunks[1]), format!("0103{}", formats::hex(&early.bytes)));
+    assert_eq!(hex(&b.backup().store_chunks[1]), format!("0103{}", hex(&early.bytes)));
 }

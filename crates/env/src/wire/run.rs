@@ -109,6 +109,7 @@ mod tests {
     use crate::wire::PeerMessage;
     use crate::wire::broadcast::BroadcastRequest;
     use base::codec::{Decode, Encode, Encoder};
+    use base::text::hex;
     use base::{DatabaseId, GroupId, Index, NodeId, SessionId, UnixMillis};
     use shard::op::{Args, Invocation, RequestId};
     use shard::scripting::call_log::Count;
@@ -117,8 +118,8 @@ mod tests {
     use shard::workspace::OwnedInvocation;
 
     fn assert_encoding(message: &PeerMessage, golden: &str) {
-        let hex: String = message.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, golden.replace(' ', ""));
+        let written = hex(&message.to_bytes());
+        assert_eq!(written, golden.replace(' ', ""));
         assert_eq!(PeerMessage::from_bytes(message.to_bytes()).as_ref(), Ok(message));
     }
 

@@ -19,15 +19,12 @@ use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use crate::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, Revision, SessionId, Term, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::{BackupPlan, Location};
 use catalog::member::{Addresses, PeerAddress};
 use storage::SnapshotId;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn chunk_id() -> ChunkId {
     ChunkId { group: GroupId(2), index: Index(9), term: Term(4), number: 1 }
@@ -619,7 +616,7 @@ fn read_value_and_heartbeat_encodings_are_stable() {
         heartbeat(3, raft::Body::HeartbeatReply { sent, round: 4 }),
         heartbeat(3, raft::Body::Promise { sent, duration: base::Duration::from_nanos(8) }),
     ]);
-    for (message, hex) in [
+    for (message, golden) in [
         (
             PeerMessage::RaftHeartbeats(batch),
             "39 14000000 e607 05 06 09 09 07 01 02  00  1b 03 00 04 01  1b 03 08 00 02",
@@ -662,8 +659,8 @@ fn read_value_and_heartbeat_encodings_are_stable() {
             "38 05 ID 01 01000000 03000000 01000000 61",
         ),
     ] {
-        let encoded: String = message.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(encoded, hex.replace("ID", "0100000000000000 0200000000000000").replace(' ', ""));
+        let encoded = hex(&message.to_bytes());
+        assert_eq!(encoded, golden.replace("ID", "0100000000000000 0200000000000000").replace(' ', ""));
         assert_eq!(PeerMessage::from_bytes(message.to_bytes()), Ok(message));
     }
 }

@@ -125,6 +125,7 @@ fn decode_condition(from: &mut Decoder) -> Result<WaitCondition, DecodeError> {
 mod tests {
     use super::*;
     use crate::wire::PeerMessage;
+    use base::text::hex;
     use base::{GroupId, NodeId, SessionId};
 
     #[test]
@@ -163,8 +164,8 @@ mod tests {
             let session = SessionId { node: NodeId(3), incarnation: 5 };
             let message = PeerMessage::Waits { group: GroupId(2), session, message };
             let bytes = message.to_bytes();
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            assert_eq!(hex, format!("24 02000000 03000000 0500000000000000 {body}").replace(' ', ""));
+            let written = hex(&bytes);
+            assert_eq!(written, format!("24 02000000 03000000 0500000000000000 {body}").replace(' ', ""));
             assert_eq!(PeerMessage::from_bytes(bytes), Ok(message));
         }
         assert!(WaitMessage::from_bytes(register(0, None).to_bytes()).is_err());

@@ -4,6 +4,7 @@ use super::*;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
+use base::text::hex;
 use base::{Context, Digest, Dots, Origin, Range, Rng};
 use bytes::Bytes;
 
@@ -82,8 +83,8 @@ fn all() -> Vec<(Message, String)> {
 fn message_encoding_is_stable() {
     for (message, golden) in all() {
         let bytes = message.to_bytes();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, format!("01{golden}").replace(' ', ""), "{message:?}");
+        let written = hex(&bytes);
+        assert_eq!(written, format!("01{golden}").replace(' ', ""), "{message:?}");
         assert_eq!(Message::from_bytes(bytes.clone()).as_ref(), Ok(&message));
         for length in 0..bytes.len() {
             assert!(Message::from_bytes(bytes.slice(..length)).is_err(), "{message:?} cut to {length}");

@@ -90,8 +90,7 @@ pub(super) fn unhex(text: &str) -> Vec<u8> {
 
 /// Encodes as hexadecimal, in lines of 32 bytes.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    let line = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    bytes.chunks(32).map(line).collect::<Vec<_>>().join("\n")
+    bytes.chunks(32).map(base::text::hex).collect::<Vec<_>>().join("\n")
 }
 
 /// A stream with three entries, one of which was deleted, and a group that has read two of them at `at`.

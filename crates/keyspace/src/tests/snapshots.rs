@@ -5,6 +5,7 @@ use crate::rdb::crc64;
 use crate::snapshot::WHOLE_BYTES_MAX;
 use crate::{BadChunk, Keyspace};
 use base::database::{BadDump, Database, Expiry};
+use base::text::hex;
 use base::{DatabaseId, Revision, Rng};
 use proptest::prelude::*;
 
@@ -24,7 +25,7 @@ fn a_chunk_is_what_the_format_says() {
     let mut keyspace = small_state();
     keyspace.begin_snapshot();
     let chunks = chunks(&mut keyspace, 1 << 20);
-    let written: String = chunks[0].iter().map(|byte| format!("{byte:02x}")).collect();
+    let written = hex(&chunks[0]);
     let due = "82 0403000000000000 0168e5cf8b010000 03000000 647565 00 c118fc";
     let plain = "02 0201000000000000 05000000 706c61696e 00 0576616c7565";
     let expected = format!(
@@ -37,7 +38,7 @@ fn a_chunk_is_what_the_format_says() {
     let (body, checksum) = written.split_at(written.len() - 16);
     assert_eq!(body, expected);
     let checked = &chunks[0][..chunks[0].len() - 8];
-    assert_eq!(checksum, crc64(checked).to_le_bytes().map(|byte| format!("{byte:02x}")).concat());
+    assert_eq!(checksum, hex(&crc64(checked).to_le_bytes()));
     assert_eq!(loaded(&chunks).digest(), keyspace.digest());
 }
 
@@ -58,7 +59,7 @@ fn annotated_string_encoding_is_stable() {
     keyspace.database(ONE, NOW).set_annotation(hash, b"k", b"newer");
     keyspace.check();
     let [chunk] = &chunks(&mut keyspace, 1 << 20)[..] else { panic!("it fits into one") };
-    let items: String = chunk[14..chunk.len() - 8].iter().map(|byte| format!("{byte:02x}")).collect();
+    let items = hex(&chunk[14..chunk.len() - 8]);
     let expected = "01 0100000000000000 c2 0000000000000000 0168e5cf8b010000 01000000 6b 03 6f6c64 00 0176";
     assert_eq!(items, expected.replace(' ', ""));
     assert!(Keyspace::new([1, 2]).load_chunk(chunk).is_err(), "a shard has no notes");

@@ -9,6 +9,7 @@ use base::database::{
     BadDump, Database, Direction, EventClass, EventClasses, Expiry, Hashes, Kind, Lists, Sets, SortedSets,
     Streams, WrongType,
 };
+use base::text::hex;
 use base::{Revision, Rng, UnixMillis};
 use std::collections::BTreeSet;
 
@@ -53,7 +54,7 @@ fn a_part_of_a_collection_is_what_the_format_says() {
     // Two nodes: a listpack of one element, and an element that is too long for one.
     let value = "12 02 02 0e 0e000000 0100 856669727374 06 ff 01 80 00011170";
     let expected = format!("{head} {item} {value}").replace(' ', "");
-    let written: String = chunks[0].iter().map(|byte| format!("{byte:02x}")).collect();
+    let written = hex(&chunks[0]);
     assert_eq!(written[..expected.len()], expected);
     assert_eq!(chunks[0].len(), expected.len() / 2 + 70_000 + 8);
     assert_eq!(loaded(&chunks).digest(), keyspace.digest());

@@ -4,6 +4,7 @@ use super::{HASH_KEY, NOW, ONE, TWO, chunks, loaded, put, shard};
 use crate::{ChangedKey, Keyspace, UndoLog};
 use base::codec::{Decode, Encode};
 use base::database::{Database, EventClass, EventClasses, Expiry, Lists, Sets};
+use base::text::hex;
 use base::{DatabaseId, Revision, Rng, UnixMillis};
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"c", b"d", b"e"];
@@ -216,8 +217,8 @@ fn undo_log_encoding_is_stable() {
     keyspace.begin_undoable([(ONE, &b"k"[..]), (ONE, b"n")]);
     keyspace.database(ONE, NOW).notify(EventClass::String, "set", b"k");
     let bytes = keyspace.end_undoable().to_bytes();
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    let dump: String = crate::rdb::dump_string(b"v").iter().map(|byte| format!("{byte:02x}")).collect();
+    let written = hex(&bytes);
+    let dump = hex(&crate::rdb::dump_string(b"v"));
     let golden = [
         "02000000",
         "0100000000000000 01000000 6b 01 0700000000000000 01 0000000090010000 0d000000",
@@ -226,7 +227,7 @@ fn undo_log_encoding_is_stable() {
         "00000000",
         "01000000 0100000000000000 08000000 03000000 736574 01000000 6b",
     ];
-    assert_eq!(hex, golden.concat().replace(' ', ""));
+    assert_eq!(written, golden.concat().replace(' ', ""));
     for end in 0..bytes.len() {
         assert!(UndoLog::from_bytes(bytes.slice(..end)).is_err(), "cut at {end}");
     }

@@ -2,6 +2,7 @@
 
 use super::{Cluster, DATABASE, INDEX, output, parse, slot, text, words};
 use base::codec::Encode;
+use base::text::hex;
 use base::{Duration, Time};
 use bytes::Bytes;
 use resp::Protocol;
@@ -141,7 +142,6 @@ fn a_search_that_leaves_its_budget_keeps_the_shards_that_it_has_finished() {
 
 /// Each question and its answer, as lines of hexadecimal digits. The questions are those of one command.
 fn messages(mut cluster: Cluster, command: &str, edition: Edition) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let (args, pin) =
         (Vec::from_iter(words(command).into_iter().map(Bytes::copy_from_slice)), Pin { token: 2, stamp: 3 });
     let shard = &mut cluster.shards[0];

@@ -175,7 +175,7 @@ async fn capture(request: DialRequest) -> String {
             let (from, to) = if from_dialer { (&mut near, &mut far) } else { (&mut far, &mut near) };
             from.read_exact(&mut message).await.expect("it is said");
             to.write_all(&message).await.expect("it is heard");
-            message.iter().for_each(|byte| captured += &format!("{byte:02x}"));
+            captured += &base::text::hex(&message);
             captured += "\n";
         }
         captured

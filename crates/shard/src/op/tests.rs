@@ -9,6 +9,7 @@ use crate::wait::WaitToken;
 use crate::workspace::write_set::{Action, Mutation};
 use base::compact::{put_varint, varint};
 use base::database::ScanPosition;
+use base::text::hex;
 use base::{DatabaseId, NodeId, Revision, SessionId, UnixMillis};
 use resp::Protocol;
 
@@ -24,10 +25,6 @@ fn set<'a>(key: &'a [u8], value: &'a [u8]) -> Invocation<'a> {
         dialect: command::Dialect::Redis7,
         args,
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]

@@ -204,6 +204,7 @@ mod tests {
     use super::{Receipts, Settlement};
     use crate::op::{Receipt, RequestId};
     use base::codec::{Decode, Encode};
+    use base::text::hex;
     use base::{NodeId, SessionId};
     use twophase::{Timestamp, TxId};
 
@@ -234,11 +235,11 @@ mod tests {
         let txn = TxId { timestamp: Timestamp(7), session: id(3, 0, 0).session, sequence: 8 };
         receipts.prepare(txn, &[Receipt { id: id(3, 6, 5), results: b"b" }]);
         assert_eq!([3, 4].map(|it| receipts.last_sequence(id(it, 0, 0).session)), [Some(6), None]);
-        let hex: String = receipts.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+        let written = hex(&receipts.to_bytes());
         let golden = "01000000 02000000 0300000000000000 0500000000000000 01000000 0500000000000000 01 01000000 61 \
                       01000000 02000000 0300000000000000 0600000000000000 0500000000000000 \
                       0700000000000000 02000000 0300000000000000 0800000000000000 01000000 62";
-        assert_eq!(hex, golden.replace(' ', ""));
+        assert_eq!(written, golden.replace(' ', ""));
         let mut loaded = Receipts::from_bytes(receipts.to_bytes()).expect("it was written here");
         assert_eq!(loaded.settle(id(3, 6, 5)), Settlement::Prepared);
         assert_eq!(loaded.settle(id(3, 5, 5)), Settlement::Executed("a".into()));

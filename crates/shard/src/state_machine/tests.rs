@@ -57,6 +57,7 @@ mod prepared {
     use crate::state_machine::{ApplyResult, State, StateMachine};
     use base::codec::Encode;
     use base::database::Database;
+    use base::text::hex;
     use base::{DatabaseId, GroupId, Index, NodeId, SessionId, UnixMillis};
     use bytes::Bytes;
     use keyspace::Keyspace;
@@ -294,13 +295,13 @@ mod prepared {
         let mut machine = shard();
         machine.begin_snapshot();
         let header = machine.next_chunk(100).expect("there is a header");
-        let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+        let written = hex(&header);
         let golden = [
             "02 0100000000000000 0000000000000000 0000000000000000 00000000",
             "01 0100000000000000 0200000000000000",
             "01 0000000000000000 0000000000000000 00000000",
         ];
-        assert_eq!(hex, golden.concat().replace(' ', ""));
+        assert_eq!(written, golden.concat().replace(' ', ""));
         // The format without a transaction table is still read.
         let mut old = header[..header.len() - 21].to_vec();
         old[0] = SNAPSHOT_WITHOUT_TXNS;
@@ -312,10 +313,11 @@ mod prepared {
         machine.abandon_snapshot();
         machine.begin_snapshot();
         let header = machine.next_chunk(100).expect("there is a header");
-        let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+        let written = hex(&header);
         assert!(
-            hex.starts_with("03")
-                && hex.ends_with("01000000 0900000000000000 0700000000000000 01".replace(' ', "").as_str())
+            written.starts_with("03")
+                && written
+                    .ends_with("01000000 0900000000000000 0700000000000000 01".replace(' ', "").as_str())
         );
         let read = StateMachine::from_header(Bytes::from(header)).expect("it is a header");
         assert!(read.fences.is_closed(DatabaseId(9)));
@@ -347,12 +349,12 @@ mod prepared {
         run(&mut machine, &Op::FenceMapping(base::MappingEpoch(3), vec![DatabaseId(1)]));
         machine.begin_snapshot();
         let header = machine.next_chunk(100).expect("there is a header");
-        let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+        let written = hex(&header);
         let (one, position) = ("0100000000000000", "bd78187a65d32656");
         let end = format!(
             "01000000 {one} 0300000000000000 {one} 0000000000000000 01000000 {one} {position} {one} 00 00000000 00"
         );
-        assert!(hex.starts_with("09") && hex.ends_with(&end.replace(' ', "")), "{hex}");
+        assert!(written.starts_with("09") && written.ends_with(&end.replace(' ', "")), "{written}");
         let read = StateMachine::from_header(Bytes::from(header)).expect("it is a header");
         assert_eq!(read.routing_error(&Op::Watch(watch)), Some(crate::errors::RequestError::Swapped));
         let version = read.keyspace().map(|it| it.version(DatabaseId(1), b"missing", read.time));
@@ -374,10 +376,10 @@ mod prepared {
         }
         machine.begin_snapshot();
         let header = machine.next_chunk(100).expect("there is a header");
-        let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+        let written = hex(&header);
         let end =
             "01000000 0100000000000000 0100000000000000 0200000000000000 03000000 0400000000000000 00000000";
-        assert!(hex.starts_with("0a") && hex.ends_with(&end.replace(' ', "")), "{hex}");
+        assert!(written.starts_with("0a") && written.ends_with(&end.replace(' ', "")), "{written}");
         machine.abandon_snapshot();
         let read = reloaded(&mut machine);
         assert_eq!(Vec::from_iter(read.flush_marks().copied()), [mark(2)]);
@@ -386,7 +388,6 @@ mod prepared {
 
     #[test]
     fn both_halves_of_a_split_have_their_range_in_a_snapshot_of_version_8() {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let slot = |number| base::Slot::new(number).expect("it is a slot");
         let slots = routing::SlotRange { first: slot(0), last: slot(16383) };
         let members = base::Membership::default();

@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use base::text::hex;
 use base::{DatabaseId, NodeId, Revision};
 
 const SESSION: SessionId = SessionId { node: NodeId(1), incarnation: 2 };
@@ -37,10 +38,6 @@ fn prepare_hex() -> String {
     format!(
         "{ID_HEX} {BOTH_HEX} {LOCKS_HEX} 01000000 0700000000000000 01000000 6b 0900000000000000 02000000 6f70"
     )
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Checks the exact encoding, the round trip, and that every truncation is rejected.

@@ -3,10 +3,10 @@
 use super::*;
 use crate::locks::Lock;
 use crate::operation::Check;
-use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use base::{GroupId, NodeId, Revision, SessionId};
 
 /// A shard whose only data is one number.
@@ -190,10 +190,6 @@ fn of_all_kinds() -> (TxnTable<u64>, Number) {
     apply(&mut table, &mut shard, advance(0x20, 0x20));
     prepare(&mut table, &mut shard, id(0x50), b"k");
     (table, shard)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect()
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::backup::{BackupChange, BackupPlan, BackupProgress, Findings, Location
 use crate::command::{CatalogCommand, CatalogOutcome};
 use crate::state::InitialCluster;
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use base::{Index, UnixMillis};
 use bytes::Bytes;
 
@@ -83,10 +84,10 @@ fn the_end_of_state_version_7_is_stable() {
     let mut catalog = catalog();
     assert!(apply(&mut catalog, start(1, "/a", 3)) && apply(&mut catalog, BackupChange::Stop));
     catalog.drains.insert(base::NodeId(1), 5);
-    let hex: String = catalog.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+    let written = hex(&catalog.to_bytes());
     let end = "00 01 0100000000000000 020000002f61 01000000 010000006b 0100000076 0200000000000000 \
                0300000000000000 00 01000000 01000000 0500000000000000";
-    assert!(hex.starts_with("07") && hex.ends_with(&end.replace(' ', "")), "{hex}");
+    assert!(written.starts_with("07") && written.ends_with(&end.replace(' ', "")), "{written}");
 }
 
 #[test]
@@ -110,9 +111,7 @@ fn a_restore_keeps_the_password_of_its_cluster() {
 
 #[test]
 fn backup_encodings_are_stable() {
-    let hex = |change| -> String {
-        CatalogCommand::Backup(change).to_bytes().iter().map(|byte| format!("{byte:02x}")).collect()
-    };
+    let encoded = |change| hex(&CatalogCommand::Backup(change).to_bytes());
     for (change, wanted) in [
         (
             start(1, "/a", 3),
@@ -141,6 +140,6 @@ fn backup_encodings_are_stable() {
             "011b06 01000000 010000006b 0100000076 00000000",
         ),
     ] {
-        assert_eq!(hex(change), wanted.replace(' ', ""));
+        assert_eq!(encoded(change), wanted.replace(' ', ""));
     }
 }

@@ -5,6 +5,7 @@ use crate::command::{CatalogCommand, CatalogOutcome};
 use crate::member::{Addresses, JoinRequest};
 use crate::state::{Catalog, InitialCluster};
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
 use std::collections::BTreeSet;
 
@@ -176,7 +177,6 @@ fn a_removal_that_loses_a_local_database_needs_force_and_older_logs_replay_witho
 
 #[test]
 fn database_encodings_are_stable() {
-    let hex = |bytes: bytes::Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let (id, mode) = (DatabaseId(9), Mode::Local(NodeId(3)));
     let holder = Holder::Shard(GroupId(2));
     for (command, expected) in [
@@ -191,10 +191,10 @@ fn database_encodings_are_stable() {
             "0113 0900000000000000 0700000000000000 01 02000000 0100000000000000",
         ),
     ] {
-        assert_eq!(hex(command.to_bytes()), expected.replace(' ', ""), "{command:?}");
+        assert_eq!(hex(&command.to_bytes()), expected.replace(' ', ""), "{command:?}");
     }
     let outcome = CatalogOutcome::Database { index: DatabaseIndex(5), id, complete: true };
-    assert_eq!(hex(outcome.to_bytes()), "0106 05000000 0900000000000000 01".replace(' ', ""));
+    assert_eq!(hex(&outcome.to_bytes()), "0106 05000000 0900000000000000 01".replace(' ', ""));
     let next = Successor { mode: Mode::Consistent, name: Some("e".into()) };
     let acked = BTreeSet::from([holder, Holder::Node(NodeId(1))]);
     let closing = Closing { number: 7, next: Some(next), force: false, reopens: true, acked };
@@ -206,5 +206,5 @@ fn database_encodings_are_stable() {
     };
     let expected = "0900000000000000 04 03000000 01 01000000 64 03 0700000000000000 01 01 01 01000000 65 00 01 02000000 \
         01 02000000 02 01000000";
-    assert_eq!(hex(record.to_bytes()), expected.replace(' ', ""));
+    assert_eq!(hex(&record.to_bytes()), expected.replace(' ', ""));
 }

@@ -4,6 +4,7 @@ use crate::command::{CatalogCommand, CatalogOutcome};
 use crate::state::InitialCluster;
 use base::DatabaseId;
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use bytes::Bytes;
 
 const FIRST: DatabaseId = DatabaseId(1);
@@ -25,10 +26,6 @@ fn with_index() -> Catalog {
     assert_eq!(apply(&mut catalog, create(FIRST, "i")), None);
     assert_eq!(apply(&mut catalog, IndexChange::SetAlias(1, "x".into(), false)), None);
     catalog
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::state::InitialCluster;
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, Encode};
 use base::database::{Kind, ScanPosition};
+use base::text::hex;
 use base::{DatabaseId, GroupId, JobId, NodeId};
 
 const JOB: JobId = JobId(1);
@@ -99,7 +100,6 @@ fn a_failure_that_is_reported_twice_counts_once() {
 
 #[test]
 fn job_encodings_are_stable() {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let (zero, one) = ("0000000000000000", "0100000000000000");
     let spec = format!(
         "{one} 0100000075 0100000066 01 0100000066 00 01 010000002a 03000000736574 0500000000000000 {one} 00 01000000 0100000061"

@@ -2,6 +2,7 @@ use super::CrdtOp;
 use crate::op::{Args, BatchWriter, Evicted, Invocation, Op};
 use crate::state_machine::{ApplyResult, State, StateMachine};
 use base::codec::{Decode, Encode};
+use base::text::hex;
 use base::{
     Context, DatabaseId, Digest, Entry, Index, NodeId, Origin, Payload, Range, Retirement, UnixMillis,
 };
@@ -241,8 +242,8 @@ fn crdt_op_encoding_is_stable() {
             "04 0500000000000000 01000000 01000000 62 01000000 64 0100000000000000 0200000000000000 00000000",
         ),
     ] {
-        let hex: String = op.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, golden.replace(' ', ""), "{op:?}");
+        let written = hex(&op.to_bytes());
+        assert_eq!(written, golden.replace(' ', ""), "{op:?}");
         assert_eq!(CrdtOp::from_bytes(op.to_bytes()), Ok(op));
     }
 }

@@ -2,6 +2,7 @@ use super::{Checkpoint, JobFences, ShardJobs};
 use crate::op::{Op, Transaction, decode_op, encode_op};
 use base::codec::{Decode, Encode};
 use base::database::ScanPosition;
+use base::text::hex;
 use base::{DatabaseId, JobId, NodeId, SessionId, Slot};
 use catalog::jobs::Counts;
 use keyspace::Keyspace;
@@ -28,10 +29,6 @@ fn checkpoint(pages: u64) -> Checkpoint {
 
 fn accepts(jobs: &ShardJobs, pages: u64) -> bool {
     jobs.admit(Some(&checkpoint(pages).to_bytes())).is_ok()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]

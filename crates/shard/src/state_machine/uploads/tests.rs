@@ -2,6 +2,7 @@ use super::{ABANDONED_AFTER_MS, UPLOAD_LOST};
 use crate::op::upload::{Piece, UploadId, UploadOp, decode_part, encode_part_header};
 use crate::op::{Args, BatchWriter, Invocation, Op, decode_op, encode_op};
 use crate::state_machine::{ApplyResult, State, StateMachine};
+use base::text::hex;
 use base::{DatabaseId, NodeId, Revision, SessionId, UnixMillis};
 use bytes::Bytes;
 use keyspace::Keyspace;
@@ -31,10 +32,6 @@ fn encoded(op: &Op<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_op(&mut bytes, op);
     bytes
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Applies an entry with one operation, and returns its reply.

@@ -6,13 +6,10 @@ use base::database::streams::{
     ConsumerInfo, DeduplicationEdit, Fields, GroupInfo, MessageKey, PendingEntry, StreamInfo,
 };
 use base::database::{EventClass, Expiry, StreamId};
+use base::text::hex;
 use base::{DatabaseId, UnixMillis};
 
 const DATABASE: DatabaseId = DatabaseId(2);
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 /// Every action with its encoding, which follows the database and the key.
 fn actions() -> Vec<(Action<'static>, &'static str)> {

@@ -164,7 +164,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
     }
     let rows = report.nodes.iter().map(|node| {
         let state = match (node.me, node.linked) {
-            (_, true) if node.serving == Some(false) => "up, not serving".to_string(),
+            (_, true) if !node.serving => "up, not serving".to_string(),
             (true, _) => "up (asked)".to_string(),
             (false, true) => "up".to_string(),
             (false, false) => {

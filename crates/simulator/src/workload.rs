@@ -403,7 +403,7 @@ impl Workload {
             102..=105 if !self.history.ttl_keys.is_empty() => self.put_ttl_read(bytes),
             96 => {
                 codec::put(bytes, &[b"DBSIZE"]);
-                Purpose::DbSize(0)
+                Purpose::DbSize
             }
             97 => {
                 codec::put(bytes, &[b"KEYS", b"*"]);
@@ -556,7 +556,7 @@ impl Workload {
                     history.ttl_keys[number].reads.push((pending.sent, now, reply != Reply::Nil));
                 }
             }
-            Purpose::DbSize(_) => {
+            Purpose::DbSize => {
                 if let Outcome::Done(Reply::Integer(keys)) = outcome {
                     // All keys ever written, plus the two shared keys, the lease and its count, and the
                     // queues.

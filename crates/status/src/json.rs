@@ -148,7 +148,7 @@ pub struct Node {
     /// The member's zone.
     pub zone: Option<String>,
     /// Whether clients should use the member.
-    pub serving: Option<bool>,
+    pub serving: bool,
     /// The faults that the member reports.
     pub faults: Vec<Fault>,
 }
@@ -169,9 +169,9 @@ pub struct Fault {
 }
 
 impl Node {
-    /// Whether the member is connected, and isn't reported as not serving.
+    /// Whether the member is connected, and clients should use it.
     pub fn is_serving(&self) -> bool {
-        self.linked && self.serving != Some(false)
+        self.linked && self.serving
     }
 
     /// Whether the member serves, and could form majorities with the others once node `leaving` is gone.
@@ -509,7 +509,7 @@ impl Node {
             capacity_bytes: node.memory.map(|(_, capacity)| capacity),
             rtt_us: node.rtt_us,
             zone: node.zone.clone(),
-            serving: Some(!node.not_serving),
+            serving: !node.not_serving,
             faults: (node.faults.iter())
                 .map(|fault| Fault {
                     kind: fault.name().into(),

@@ -57,8 +57,8 @@ pub enum Purpose {
     Scan,
     /// KEYS.
     Keys,
-    /// DBSIZE. The number is unused.
-    DbSize(i64),
+    /// DBSIZE.
+    DbSize,
     /// A final read.
     Final(Final),
 }

@@ -148,11 +148,6 @@ impl RequestError {
         matches!(self, Swapped | MemoryBusy)
     }
 
-    /// Parses a reply if it is one of the errors for which `is_repeated` is true.
-    pub fn of_repeated(reply: &[u8]) -> Option<Self> {
-        [Swapped, MemoryBusy].into_iter().find(|error| error.to_resp() == reply)
-    }
-
     /// Parses an error reply from a peer, the log or a script.
     pub fn from_resp(reply: Bytes) -> Self {
         FIXED.into_iter().find(|error| error.to_resp() == reply).unwrap_or(Other(reply))

@@ -9,7 +9,7 @@
 //! `PIPELINE_QUORUMS_MAX` quorums.
 
 use super::contention::{by_common_keys, lock_wait_max};
-use super::pipeline::{Pipeline, error_behind, stops_pipeline};
+use super::pipeline::{Pipeline, error_following, is_stopping};
 use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -302,7 +302,7 @@ impl Coordinator {
         if result.is_ok() {
             self.commits.batches.record_latency(io.env.now().since(members[0].since));
         }
-        let is_stopped = result.as_ref().is_err_and(|error| stops_pipeline(&error.to_resp()));
+        let is_stopped = result.as_ref().is_err_and(is_stopping);
         let since = if is_stopped { members[0].since } else { io.env.now() };
         match result {
             Err(error) if members.len() == 1 => self.fail_member(raft, members.remove(0), error, &mut queued),
@@ -365,10 +365,10 @@ impl Coordinator {
             queued.push_front(BatchedTxn::of_pipeline(piece, since));
         }
         let Some(failed) = failed else { return };
-        let reply = error.to_resp();
+        let following = is_stopping(&error).then(|| error_following(&error));
         fail(BatchedTxn::of_pipeline(failed, since), error);
-        if stops_pipeline(&reply) {
-            queued.drain(..).for_each(|later| fail(later, error_behind(&reply)));
+        if let Some(following) = following {
+            queued.drain(..).for_each(|later| fail(later, following.clone()));
         }
     }
 

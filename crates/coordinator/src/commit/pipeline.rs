@@ -337,21 +337,32 @@ impl Request {
     }
 }
 
-/// Whether a reply means that the commands behind it in its pipeline must not be executed.
+/// Whether a reply means that the commands behind it in its pipeline must not be executed. This is
+/// `is_stopping` for a reply that is already encoded.
 #[inline]
 pub fn stops_pipeline(reply: &[u8]) -> bool {
     reply.first() == Some(&b'-')
         && [&b"-TRYAGAIN "[..], b"-NOQUORUM ", b"-UNKNOWN "].iter().any(|code| reply.starts_with(code))
 }
 
-/// The error for the commands that follow a command whose `reply` stopped the pipeline. NOQUORUM is passed
-/// on, so that a client that switches nodes after NOQUORUM does so for these commands too.
+/// The error for the commands that follow a command whose `reply` stopped the pipeline.
 pub fn error_behind(reply: &[u8]) -> RequestError {
-    if let Some(error) = RequestError::of_repeated(reply) {
+    error_following(&RequestError::from_resp(Bytes::copy_from_slice(reply)))
+}
+
+/// Whether a request's error means that the requests behind it in its pipeline must not be executed.
+pub(crate) fn is_stopping(error: &RequestError) -> bool {
+    error.is_retryable() || error.is_no_quorum() || error.is_unknown()
+}
+
+/// The error for the requests that follow a request whose `error` stopped the pipeline. NOQUORUM is passed
+/// on, so that a client that switches nodes after NOQUORUM does so for these requests too.
+pub(crate) fn error_following(error: &RequestError) -> RequestError {
+    if error.is_repeated() {
         // The later commands are dispatched again, together with the command that stopped the pipeline.
-        return error;
+        return error.clone();
     }
-    RequestError::Other(Bytes::from_static(if reply.starts_with(b"-NOQUORUM ") {
+    RequestError::Other(Bytes::from_static(if error.is_no_quorum() {
         b"-NOQUORUM not executed: an earlier command of its pipeline reached no majority; retry them in order\r\n"
     } else {
         b"-TRYAGAIN not executed: an earlier command of its pipeline failed; retry them in order\r\n"

@@ -11,7 +11,7 @@ use super::txn::{Remainder, Run};
 use crate::commit::CommitOwner;
 use crate::commit::batch::BatchedTxn;
 use crate::commit::contention::CONTENDED_ROUNDS;
-use crate::commit::pipeline::{Pipeline, error_behind, stops_pipeline};
+use crate::commit::pipeline::{Pipeline, error_following, is_stopping};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use base::database::EventClass;
@@ -64,9 +64,9 @@ impl PendingPipeline {
         let unanswered = count.saturating_sub(results.len());
         self.succeed(results, events);
         match remainder {
-            Remainder::Failed(error) if stops_pipeline(&error.to_resp()) => {
+            Remainder::Failed(error) if is_stopping(error) => {
                 events.push_back(failure(self.requests.take_parts(unanswered), error));
-                self.abandon(&error_behind(&error.to_resp()), events);
+                self.abandon(&error_following(error), events);
             }
             // Only a request that runs alone gets any other error. The messages behind that request are
             // published now.

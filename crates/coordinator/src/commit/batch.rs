@@ -9,7 +9,7 @@
 //! `PIPELINE_QUORUMS_MAX` quorums.
 
 use super::contention::{by_common_keys, lock_wait_max};
-use super::pipeline::{Pipeline, error_following, is_stopping};
+use super::pipeline::{Pipeline, Target, error_following, is_stopping};
 use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -25,6 +25,7 @@ use schedule::{Class, Quorums};
 use shard::errors::RequestError;
 use shard::lock_set::{CommitCondition, conditional_read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,17 +56,17 @@ pub struct BatchedTxn {
     is_regrouped: bool,
 }
 
-/// Commands in log encoding, with their shards.
+/// Commands in log encoding, with their targets.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
-    parts: Vec<ShardPart>,
+    parts: Vec<Part>,
     pub(super) bytes: Vec<u8>,
 }
 
-/// Consecutive commands for one shard.
+/// Consecutive commands for one target.
 #[derive(Debug)]
-struct ShardPart {
-    group: GroupId,
+struct Part {
+    target: Target,
     /// The number of commands.
     count: usize,
     /// The range of the commands in `Commands::bytes`.
@@ -98,7 +99,7 @@ impl Coordinator {
             return self.commit_two_phase(io, raft, owner, since, CommitCondition::Always, parts);
         };
         let mut member = BatchedTxn::new(owner, since, parts.len(), 2 * bytes);
-        parts.iter().for_each(|(group, part)| member.commands.add(*group, &part.commands));
+        parts.iter().for_each(|(group, part)| member.commands.add(Target::Shard(*group), &part.commands));
         self.add_to_batch(io.env.now(), quorums, member);
     }
 
@@ -122,7 +123,7 @@ impl Coordinator {
             return self.commit_two_phase(io, raft, owner, since, Split::condition(invocation.spec), parts);
         };
         let mut member = BatchedTxn::new(owner, since, split.groups().count(), 2 * bytes);
-        split.parts(invocation).for_each(|(group, part)| member.commands.add(group, &[part]));
+        split.parts(invocation).for_each(|(group, part)| member.commands.add(Target::Shard(group), &[part]));
         self.add_to_batch(io.env.now(), quorums, member);
     }
 
@@ -419,8 +420,9 @@ impl BatchedTxn {
 
     /// Returns the member's owner, and the number of replies that each shard has for the member.
     pub(crate) fn into_owner(self) -> (CommitOwner, impl Iterator<Item = (GroupId, usize)>) {
-        let of_pipeline = self.pipeline().map(|pipeline| pipeline.shards.clone()).unwrap_or_default();
-        let own = self.commands.parts.into_iter().map(|part| (part.group, part.count));
+        let of_pipeline: SmallVec<_, 16> =
+            self.pipeline().map(|it| it.shards().collect()).unwrap_or_default();
+        let own = self.commands.parts.into_iter().map(|part| (part.shard(), part.count));
         (self.owner, own.chain(of_pipeline))
     }
 
@@ -438,8 +440,15 @@ impl BatchedTxn {
 
     /// The member's shards, each listed once.
     fn groups(&self) -> impl Iterator<Item = GroupId> {
-        let of_pipeline = self.pipeline().into_iter().flat_map(|pipeline| &pipeline.shards);
-        self.commands.parts.iter().map(|part| part.group).chain(of_pipeline.map(|(group, _)| *group))
+        let of_pipeline = self.pipeline().into_iter().flat_map(Pipeline::shards);
+        self.commands.parts.iter().map(Part::shard).chain(of_pipeline.map(|(group, _)| group))
+    }
+}
+
+impl Part {
+    /// The shard of a part that is committed in a batch.
+    fn shard(&self) -> GroupId {
+        self.target.shard().expect("a pipeline with an optimistic request is never committed as a batch")
     }
 }
 
@@ -451,27 +460,27 @@ impl Commands {
     }
 
     /// Appends a part.
-    pub(super) fn add(&mut self, group: GroupId, commands: &[Invocation<'_>]) {
+    pub(super) fn add(&mut self, target: Target, commands: &[Invocation<'_>]) {
         let start = self.bytes.len();
         commands.iter().for_each(|invocation| encode_invocation(&mut self.bytes, invocation));
-        self.parts.push(ShardPart { group, count: commands.len(), bytes: start..self.bytes.len() });
+        self.parts.push(Part { target, count: commands.len(), bytes: start..self.bytes.len() });
     }
 
     /// Appends a part with one encoded command.
-    pub(super) fn add_encoded(&mut self, group: GroupId, command: &[u8]) {
+    pub(super) fn add_encoded(&mut self, target: Target, command: &[u8]) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(command);
-        self.parts.push(ShardPart { group, count: 1, bytes: start..self.bytes.len() });
+        self.parts.push(Part { target, count: 1, bytes: start..self.bytes.len() });
     }
 
-    /// Decodes the commands for the shards that `is_wanted` accepts.
-    pub(super) fn decode(&self, is_wanted: impl Fn(GroupId) -> bool) -> impl Iterator<Item = Invocation<'_>> {
-        self.parts().filter(move |(group, _)| is_wanted(*group)).flat_map(|(_, part)| decode_commands(part))
+    /// Decodes the commands for the targets that `is_wanted` accepts.
+    pub(super) fn decode(&self, is_wanted: impl Fn(Target) -> bool) -> impl Iterator<Item = Invocation<'_>> {
+        self.parts().filter(move |(target, _)| is_wanted(*target)).flat_map(|(_, part)| decode_commands(part))
     }
 
-    /// Each part's shard and encoded commands.
-    pub(super) fn parts(&self) -> impl Iterator<Item = (GroupId, &[u8])> {
-        self.parts.iter().map(|part| (part.group, &self.bytes[part.bytes.clone()]))
+    /// Each part's target and encoded commands.
+    pub(super) fn parts(&self) -> impl Iterator<Item = (Target, &[u8])> {
+        self.parts.iter().map(|part| (part.target, &self.bytes[part.bytes.clone()]))
     }
 }
 
@@ -516,16 +525,16 @@ fn parts_of(members: &[BatchedTxn], is_pipeline: bool) -> Parts {
         members.iter().map(BatchedTxn::commands).flat_map(|all| all.parts.iter().map(move |part| (all, part)))
     };
     // Indexed by group.
-    let mut sizes = vec![(0, 0); all_parts().map(|(_, part)| part.group.0 as usize + 1).max().unwrap_or(0)];
+    let mut sizes = vec![(0, 0); all_parts().map(|(_, part)| part.shard().0 as usize + 1).max().unwrap_or(0)];
     for (_, part) in all_parts() {
-        let (count, bytes) = &mut sizes[part.group.0 as usize];
+        let (count, bytes) = &mut sizes[part.shard().0 as usize];
         (*count, *bytes) = (*count + part.count, *bytes + part.bytes.len());
     }
     let begin =
         |(count, bytes)| if count == 0 { Vec::new() } else { begin_transaction(count, bytes, is_pipeline) };
     let mut parts: Vec<Vec<u8>> = sizes.into_iter().map(begin).collect();
     for (commands, part) in all_parts() {
-        parts[part.group.0 as usize].extend_from_slice(&commands.bytes[part.bytes.clone()]);
+        parts[part.shard().0 as usize].extend_from_slice(&commands.bytes[part.bytes.clone()]);
     }
     (0..).map(GroupId).zip(parts).filter(|(_, part)| !part.is_empty()).collect()
 }

@@ -92,7 +92,10 @@ impl Coordinator {
             if keys.len() >= KEYS_MAX {
                 keys.clear();
             }
-            let names = member.commands().decode(|group| group == reply.from).flat_map(|it| names_of(&it));
+            let names = member
+                .commands()
+                .decode(|target| target.shard() == Some(reply.from))
+                .flat_map(|it| names_of(&it));
             keys.extend(names.take(KEYS_MAX).map(|key| (key.to_vec(), entry)));
         }
     }

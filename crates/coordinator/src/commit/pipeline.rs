@@ -22,10 +22,13 @@ use std::sync::Arc;
 
 mod divide;
 mod results;
+#[cfg(test)]
+mod tests;
 
 pub use results::RequestResult;
 
-/// The placeholder group for the commands of an optimistic transaction. No shard has this id.
+/// The key under which the front end files the commands of an optimistic transaction among those of shards. A
+/// pipeline stores `Target::Optimistic` instead.
 pub const OPTIMISTIC: GroupId = GroupId::META;
 
 /// A pipeline is full at this many bytes. A larger request never joins a pipeline.
@@ -50,14 +53,35 @@ const REPLY_BYTES_MAX: u64 = 2 << 20;
 /// pipeline can be refused and divided if its replies turn out to be too large.
 const GUESSED_VALUES_MAX: u64 = 32;
 
+/// Where a part of a request is executed. `Optimistic` sorts before all shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    /// In the workspace of an optimistic transaction, which finds its shards as it runs.
+    Optimistic,
+    /// On a shard, or in the local group.
+    Shard(GroupId),
+}
+
+impl Target {
+    /// The target of a part that the front end has filed under `group`.
+    fn of(group: GroupId, is_optimistic: bool) -> Self {
+        if is_optimistic && group == OPTIMISTIC { Self::Optimistic } else { Self::Shard(group) }
+    }
+
+    /// The shard, if it is known before the part runs.
+    pub(super) fn shard(self) -> Option<GroupId> {
+        if let Self::Shard(group) = self { Some(group) } else { None }
+    }
+}
+
 /// A connection's consecutive requests.
 #[derive(Debug, Default)]
 pub struct Pipeline {
     requests: Vec<Request>,
     /// One part for each command and shard, in the order of `requests`.
     pub(super) commands: Commands,
-    /// The number of parts on each shard, in shard order.
-    pub(super) shards: SmallVec<(GroupId, usize), 16>,
+    /// The number of parts for each target, sorted by target.
+    targets: SmallVec<(Target, usize), 16>,
     /// The number of commands, including the commands inside each EXEC.
     command_count: usize,
     /// The number of requests that are single, non-optimistic commands with all keys on one shard.
@@ -134,17 +158,22 @@ impl Pipeline {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.command_count >= COMMANDS_MAX
-            || self.shards.len() > SHARDS_MAX
+            || self.targets.len() > SHARDS_MAX
             || self.returning >= RETURNING_MAX
             || self.expected_reply_bytes >= REPLY_BYTES_MAX
-            || self.guessed_values >= GUESSED_VALUES_MAX && self.shards.len() == 1
+            || self.guessed_values >= GUESSED_VALUES_MAX && self.targets.len() == 1
             || self.commands.bytes.len() + self.message_bytes >= BYTES_MAX
     }
 
     /// The pipeline's shard, if all its commands are on one shard.
     #[inline]
     pub fn only_shard(&self) -> Option<GroupId> {
-        if let [(group, _)] = self.shards[..] { Some(group) } else { None }
+        if let [(target, _)] = self.targets[..] { target.shard() } else { None }
+    }
+
+    /// The pipeline's shards in order, each with its number of parts.
+    pub(super) fn shards(&self) -> impl Iterator<Item = (GroupId, usize)> {
+        self.targets.iter().filter_map(|(target, count)| Some((target.shard()?, *count)))
     }
 
     /// If the pipeline is a single write on one shard, returns the write's ticket, shard and log encoding.
@@ -227,7 +256,7 @@ impl Pipeline {
         invocation: &Invocation<'_>,
     ) {
         self.push_request(Request { ticket, parts: 1, is_optimistic, kind: Kind::Whole(invocation.spec) });
-        self.push_part(group, invocation);
+        self.push_part(Target::of(group, is_optimistic), invocation);
     }
 
     /// Counts the estimated size of a reply. Values of unknown size matter only under a memory cap.
@@ -241,7 +270,7 @@ impl Pipeline {
         let (&Invocation { spec, protocol, .. }, parts) = (invocation, split.groups().count());
         let kind = Kind::Split(Box::new(Merged { spec, protocol, parts, merge: split.merge.clone() }));
         self.push_request(Request { ticket, parts, is_optimistic: false, kind });
-        split.parts(invocation).for_each(|(group, part)| self.push_part(group, &part));
+        split.parts(invocation).for_each(|(group, part)| self.push_part(Target::Shard(group), &part));
     }
 
     /// Appends an EXEC with these commands, and their parts in order.
@@ -263,7 +292,7 @@ impl Pipeline {
             is_optimistic,
             kind: Kind::Exec(commands.into()),
         });
-        parts.iter().for_each(|(group, part)| self.push_part(*group, part));
+        parts.iter().for_each(|(group, part)| self.push_part(Target::of(*group, is_optimistic), part));
     }
 
     /// Appends a PUBLISH or SPUBLISH.
@@ -280,7 +309,7 @@ impl Pipeline {
 
     /// The total number of the requests' parts.
     pub(crate) fn part_count(&self) -> usize {
-        self.shards.iter().map(|(_, count)| count).sum()
+        self.targets.iter().map(|(_, count)| count).sum()
     }
 
     /// Each part, and whether the next part belongs to the same request.
@@ -302,9 +331,9 @@ impl Pipeline {
         self.requests.push(request);
     }
 
-    fn push_part(&mut self, group: GroupId, part: &Invocation<'_>) {
-        self.commands.add(group, std::slice::from_ref(part));
-        self.count_part(group);
+    fn push_part(&mut self, target: Target, part: &Invocation<'_>) {
+        self.commands.add(target, std::slice::from_ref(part));
+        self.count_part(target);
     }
 
     fn count_message(&mut self, request: &BroadcastRequest) {
@@ -313,10 +342,10 @@ impl Pipeline {
         }
     }
 
-    fn count_part(&mut self, group: GroupId) {
-        match self.shards.binary_search_by_key(&group, |(group, _)| *group) {
-            Ok(pos) => self.shards[pos].1 += 1,
-            Err(pos) => self.shards.insert(pos, (group, 1)),
+    fn count_part(&mut self, target: Target) {
+        match self.targets.binary_search_by_key(&target, |(target, _)| *target) {
+            Ok(pos) => self.targets[pos].1 += 1,
+            Err(pos) => self.targets.insert(pos, (target, 1)),
         }
     }
 }

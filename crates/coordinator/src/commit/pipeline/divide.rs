@@ -1,9 +1,8 @@
 //! Cuts a pipeline into *pieces*: shorter pipelines, which are committed one after the other. The client
 //! asked for order, not for atomicity, so no request may fail or starve because of another.
 
-use super::{Pipeline, Request};
+use super::{Pipeline, Request, Target};
 use crate::commit::contention::CONTENDED_ROUNDS;
-use base::GroupId;
 use command::{Flags, Spec};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
@@ -37,11 +36,9 @@ impl Pipeline {
 
     /// For each request, whether the request adds data to a shard or database whose memory is full.
     fn refused_requests(&self, raft: &MultiRaft) -> Vec<bool> {
-        let mut parts = self
-            .commands
-            .parts()
-            .zip(self.invocations())
-            .map(|((group, _), (part, _))| raft.refuses_growth(group, part.database));
+        let mut parts = self.commands.parts().zip(self.invocations()).map(|((target, _), (part, _))| {
+            target.shard().is_some_and(|it| raft.refuses_growth(it, part.database))
+        });
         let is_refused = |request: &Request| {
             parts.by_ref().take(request.parts).filter(|it| *it).count() > 0 && grows(request)
         };
@@ -68,17 +65,17 @@ impl Pipeline {
     pub(in crate::commit) fn divide_at(self, contended: &[bool]) -> Vec<Self> {
         #[derive(Clone, Copy, PartialEq)]
         enum Piece {
-            OneShard(GroupId),
+            OneShard(Target),
             Reads,
             Uncontended,
         }
-        let parts = Vec::from_iter(self.commands.parts().map(|(group, _)| group).zip(contended));
+        let parts = Vec::from_iter(self.commands.parts().map(|(target, _)| target).zip(contended));
         let (mut rest, mut pieces, mut piece, mut last) = (&parts[..], Vec::new(), 0, None);
         for request in &self.requests {
             let own = rest.split_off(..request.parts).unwrap_or_default();
-            let hot = own.iter().find(|(_, is_contended)| **is_contended).map(|(group, _)| *group);
+            let hot = own.iter().find(|(_, is_contended)| **is_contended).map(|(target, _)| *target);
             let fits = |kind: &Piece| match kind {
-                Piece::OneShard(shard) => own.iter().all(|(group, _)| group == shard),
+                Piece::OneShard(shard) => own.iter().all(|(target, _)| target == shard),
                 Piece::Reads => !request.specs().any(Spec::is_write),
                 Piece::Uncontended => hot.is_none(),
             };
@@ -126,9 +123,9 @@ impl Pipeline {
             let nth = piece_of(position, &request);
             let empty = || Self { user: self.user.clone(), since: self.since, ..Self::default() };
             pieces.resize_with(pieces.len().max(nth + 1), empty);
-            for (group, command) in parts.by_ref().take(request.parts) {
-                pieces[nth].commands.add_encoded(group, command);
-                pieces[nth].count_part(group);
+            for (target, command) in parts.by_ref().take(request.parts) {
+                pieces[nth].commands.add_encoded(target, command);
+                pieces[nth].count_part(target);
             }
             pieces[nth].push_request(request);
         }

@@ -1,6 +1,6 @@
 //! Builds the replies to a pipeline's requests from those of their parts.
 
-use super::{Kind, Merged, Pipeline, Queued, Request};
+use super::{Kind, Merged, OPTIMISTIC, Pipeline, Queued, Request};
 use crate::split::merge;
 use base::GroupId;
 use command::Spec;
@@ -47,13 +47,17 @@ impl Pipeline {
         self.requests.iter().map(|request| (request.ticket, matches!(request.kind, Kind::Exec(_))))
     }
 
-    /// Visits the requests' results in order. `next_reply` must return the given shard's next reply.
+    /// Visits the requests' results in order. `next_reply` must return the given shard's next reply, or
+    /// for `OPTIMISTIC` the next reply of the optimistic transaction.
     pub fn for_each_result<'a>(
         self,
         mut next_reply: impl FnMut(GroupId) -> &'a [u8],
         mut visit: impl FnMut(ReplyTicket, RequestResult<'_>),
     ) {
-        let mut replies = self.commands.parts().map(|(group, command)| ((group, next_reply(group)), command));
+        let mut replies = self.commands.parts().map(|(target, command)| {
+            let group = target.shard().unwrap_or(OPTIMISTIC);
+            ((group, next_reply(group)), command)
+        });
         let mut merged = Vec::new();
         for Request { ticket, parts, kind, .. } in self.requests {
             merged.clear();

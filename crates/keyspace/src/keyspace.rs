@@ -172,11 +172,6 @@ impl Keyspace {
         self.stores.iter().all(|store| store.table.len() == 0)
     }
 
-    /// The databases that have keys, or have had any, in order.
-    pub fn known_ids(&self) -> impl Iterator<Item = DatabaseId> + '_ {
-        self.stores.iter().map(|store| store.id)
-    }
-
     /// The databases that have keys, in order.
     pub fn database_ids(&self) -> Vec<DatabaseId> {
         self.stores.iter().filter(|store| store.table.len() > 0).map(|store| store.id).collect()

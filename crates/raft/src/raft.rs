@@ -250,11 +250,6 @@ impl Raft {
         self.log.bytes()
     }
 
-    /// How many bytes of entries are proposed and not yet committed.
-    pub fn uncommitted_bytes(&self) -> usize {
-        self.uncommitted_bytes
-    }
-
     /// Whether the replica is idle, so that a heartbeat or its reply leaves no work for a flush.
     pub fn is_at_rest(&self) -> bool {
         self.applied == self.log.last_index()

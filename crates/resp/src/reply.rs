@@ -74,11 +74,6 @@ impl<'a> Writer<'a> {
         self.to.truncate(position);
     }
 
-    /// A writer to the same buffer, for a helper that takes one by value.
-    pub fn reborrow(&mut self) -> Writer<'_> {
-        Writer { to: self.to, protocol: self.protocol, meter: self.meter }
-    }
-
     /// `+OK`.
     #[inline]
     pub fn ok(&mut self) {

@@ -72,7 +72,7 @@ fn truncate_discards_a_partial_reply() {
         w.array(2);
         w.integer(1);
         w.truncate(start);
-        w.reborrow().error("ERR no");
+        w.error("ERR no");
     });
     assert_eq!(text, "+OK\r\n-ERR no\r\n");
 }

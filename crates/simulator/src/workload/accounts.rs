@@ -3,7 +3,7 @@
 //! cross-shard pairs, some single-key commands also increment or read the first account. Everything is
 //! recorded as operations on the pair, for the linearizability check.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::checkers::linearizability::Call;
 use crate::history::{AccountAction, History, Outcome, Pair};
@@ -92,8 +92,7 @@ impl Accounts {
     }
 
     fn put(&mut self, worker: usize, now: u64, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
-        out.commands.push(self.steps.len());
+        out.push(self.steps.len(), args);
         self.steps.push(Step { worker, sent: now, purpose });
     }
 
@@ -190,8 +189,6 @@ impl Accounts {
         Ok(true)
     }
 }
-
-type Handled = Result<bool, String>;
 
 impl Accounts {
     fn put_single(&mut self, worker: usize, now: u64, txn: Txn, out: &mut Submission) {
@@ -350,8 +347,6 @@ impl PoolWorkload for Accounts {
         // MULTI and WATCH state belong to the connection.
         self.plans[worker] = Plan::Any;
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 /// The balances after a transfer of `by`.

@@ -2,7 +2,7 @@
 //! node and regardless of partitions. Acknowledged writes must eventually be visible everywhere, and removed
 //! members must stay removed.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{AvailableAction, AvailableOp, FinalRead, History, Outcome, Reply};
 use resp::Frame;
@@ -47,8 +47,6 @@ enum Purpose {
     Members,
 }
 
-type Handled = Result<bool, String>;
-
 /// True if an available database may fail a write with this error: the node has just started, or its disk is
 /// full. Unreachable peers are no valid reason. `UNKNOWN` is allowed only while the node's own disk hangs,
 /// which after a pause can outlast the request timeout.
@@ -64,8 +62,7 @@ fn database_of(worker: usize) -> usize {
 
 impl Available {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
-        out.commands.push(self.steps.len());
+        out.push(self.steps.len(), args);
         self.steps.push((worker, purpose));
     }
 
@@ -288,8 +285,6 @@ impl PoolWorkload for Available {
         // The next node may not have these members yet.
         self.known[worker].clear();
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! An operator who starts a continuous backup, and now and then also takes a single full backup.
 
-use super::pool::{PoolWorkload, Submission};
-use super::{MILLI, codec};
+use super::MILLI;
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::History;
 use base::UnixMillis;
 use resp::Frame;
@@ -44,8 +44,7 @@ impl PoolWorkload for Backups {
             out.think_time = 700 * MILLI;
             (PING, &[b"PING"])
         };
-        codec::put(&mut out.bytes, args);
-        out.commands.push(command);
+        out.push(command, args);
     }
 
     /// Finishes reading a single backup. If it were left half read, the continuous backup couldn't take a
@@ -60,13 +59,7 @@ impl PoolWorkload for Backups {
         !self.is_reading
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        _: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, _: u64, history: &mut History) -> Handled {
         match (command, frame) {
             (_, Frame::Error(_)) => {
                 self.handle_disconnect(0);
@@ -81,13 +74,9 @@ impl PoolWorkload for Backups {
         Ok(true)
     }
 
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
     fn handle_disconnect(&mut self, _: usize) {
         (self.is_reading, self.object) = (false, Vec::new());
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 impl Backups {

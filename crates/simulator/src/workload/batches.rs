@@ -2,8 +2,8 @@
 //! keys never differ. A batch must be atomically visible on every node, whether it arrived as a delta or by
 //! range repair. Uses the database that the `available` workload creates.
 
-use super::pool::{PoolWorkload, Submission};
-use super::{MILLI, codec};
+use super::MILLI;
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::History;
 use resp::Frame;
 
@@ -40,8 +40,7 @@ enum Purpose {
 
 impl Batches {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
-        out.commands.push(self.steps.len());
+        out.push(self.steps.len(), args);
         self.steps.push((worker, purpose));
     }
 }
@@ -79,17 +78,7 @@ impl PoolWorkload for Batches {
         out.think_time = 1_000 * MILLI;
     }
 
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        _: u64,
-        _: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, _: u64, _: &mut History) -> Handled {
         let (worker, purpose) = self.steps[command];
         let (is_done, elements) = (frame.error().is_none(), frame.elements().unwrap_or_default());
         let is_atomic = match purpose {
@@ -109,11 +98,7 @@ impl PoolWorkload for Batches {
         }
     }
 
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
     fn handle_disconnect(&mut self, worker: usize) {
         self.selected[worker] = false;
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -1,7 +1,7 @@
 //! A few clients send commands of all kinds and in all forms, in short bursts on a few hot keys. Each round
 //! has its own keys. One client fills them, all clients send their programs, and one client reads the result.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, WorkloadSet};
 use crate::commands::{Command, Generator, Keys, Program, is_out_of_memory};
 use crate::history::History;
@@ -90,8 +90,7 @@ impl Commands {
 
     fn send_preparation(&mut self, worker: usize, out: &mut Submission) {
         for command in self.preparations[0].split(';') {
-            resp::push_command(&mut out.bytes, &Vec::from_iter(command.split(' ')));
-            out.commands.push(PREPARING);
+            out.push_line(PREPARING, command);
         }
         out.commands.splice(out.commands.len() - 1.., [PREPARED]);
         (self.in_flight, self.workers[worker].selected) = (1, None);
@@ -211,8 +210,7 @@ impl PoolWorkload for Commands {
         for request in this.program.pop_front().unwrap_or_default() {
             let commands = request.encode(&mut this.selected);
             for (nth, args) in commands.iter().enumerate() {
-                resp::push_command(&mut out.bytes, args);
-                out.commands.push(command_id(calls.len(), nth + 1 == commands.len()));
+                out.push(command_id(calls.len(), nth + 1 == commands.len()), args);
             }
             out.blocks |= request.action.blocks();
             if request.action.any(&Command::changes_databases) {
@@ -225,19 +223,7 @@ impl PoolWorkload for Commands {
         }
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
-
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         match command {
             PREPARING => return Ok(false),
             PREPARED => return self.handle_prepared(&frame),
@@ -274,6 +260,4 @@ impl PoolWorkload for Commands {
     fn handle_disconnect(&mut self, worker: usize) {
         self.workers[worker] = Worker::default();
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -3,7 +3,7 @@
 //! A command without a reply may take effect at any time. So the client then moves to a new database. It
 //! reads a database whose flush has an unknown outcome only after the cluster has been healed.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::flushes::Remains;
@@ -62,8 +62,7 @@ impl Flushes {
             Step::ReadIndex => "FT._LIST",
             Step::ReadKeys => "EXISTS a b",
         };
-        codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        out.commands.push(0);
+        out.push_line(0, command);
     }
 
     /// Handles a command that has failed, or whose outcome is unknown.
@@ -121,13 +120,7 @@ impl PoolWorkload for Flushes {
         self.unsettled.is_empty()
     }
 
-    fn handle_reply(
-        &mut self,
-        _: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, _: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         history.flushes.gateway = None;
         if let Some(error) = frame.error() {
             match codec::error_code(&error) {
@@ -172,6 +165,4 @@ impl PoolWorkload for Flushes {
     fn handle_disconnect(&mut self, _: usize) {
         self.selected = None;
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

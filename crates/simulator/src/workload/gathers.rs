@@ -1,7 +1,7 @@
 //! Consoles, which poll their node with SIHAI GATHER.
 
-use super::pool::{PoolWorkload, Submission};
-use super::{MILLI, codec};
+use super::MILLI;
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::History;
 use crate::history::gathers::{Gather, Topic};
 use resp::Frame;
@@ -30,8 +30,7 @@ impl PoolWorkload for Gathers {
             3 => (Topic::Clients, "CLIENTS"),
             _ => (Topic::Status, "STATUS"),
         };
-        codec::put(&mut out.bytes, &[b"SIHAI", b"GATHER", name.as_bytes()]);
-        out.commands.push(self.sent.len());
+        out.push(self.sent.len(), &[&b"SIHAI"[..], b"GATHER", name.as_bytes()]);
         self.sent.push((topic, now));
         out.reply_max = REPLY_MAX;
         out.think_time = out.rng.between(1, 1_000) * MILLI;
@@ -40,19 +39,7 @@ impl PoolWorkload for Gathers {
         }
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
-
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let (topic, called) = self.sent[command];
         match frame {
             Frame::Bulk(json) => history.gathers.push(Gather { topic, called, returned: now, json }),
@@ -61,10 +48,4 @@ impl PoolWorkload for Gathers {
         }
         Ok(true)
     }
-
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
-    fn handle_disconnect(&mut self, _: usize) {}
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -1,7 +1,7 @@
 //! Job queues: two producers, and a pool of workers that block on several queues across shards. Some workers
 //! disconnect while blocked.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::jobs::{Call, Kind, Status};
@@ -27,8 +27,7 @@ pub struct Jobs {
 }
 
 fn send(kind: Kind, command: &str, now: u64, history: &mut History, out: &mut Submission) {
-    codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-    out.commands.push(history.jobs.calls.len());
+    out.push_line(history.jobs.calls.len(), command);
     history.jobs.calls.push(Call { kind, host: out.host, called: now, status: Status::Unknown });
 }
 
@@ -115,13 +114,7 @@ impl PoolWorkload for Jobs {
         (0..QUEUES).all(|queue| history.jobs.remaining(queue).is_some())
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        _: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, _: u64, history: &mut History) -> Handled {
         let call = &mut history.jobs.calls[command];
         let Frame::Error(text) = &frame else {
             call.status = Status::Done(jobs_in(&frame));
@@ -136,10 +129,6 @@ impl PoolWorkload for Jobs {
         history.unknown += u64::from(call.status == Status::RepliedUnknown);
         Ok(false)
     }
-
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
-    fn handle_disconnect(&mut self, _: usize) {}
 
     fn handle_undelivered(&mut self, frame: Frame, history: &mut History) {
         history.jobs.undelivered.extend(jobs_in(&frame));

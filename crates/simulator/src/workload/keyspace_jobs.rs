@@ -1,7 +1,7 @@
 //! Operators start, pause, resume and cancel jobs over a small database. Meanwhile writers append to its
 //! keys, and delete them in transactions that are certain to abort.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::keyspace_jobs::{BAD_KEY, Job, KEYS, marks};
@@ -137,8 +137,7 @@ impl KeyspaceJobs {
         };
         for command in commands.lines() {
             let args = command.split(' ').map(|arg| if arg == "library" { LIBRARY } else { arg }.as_bytes());
-            codec::put(&mut out.bytes, &args.collect::<Vec<_>>());
-            out.commands.push(self.commands.len());
+            out.push(self.commands.len(), &args.collect::<Vec<_>>());
             self.commands.push(None);
         }
         self.commands.pop();
@@ -238,13 +237,7 @@ impl PoolWorkload for KeyspaceJobs {
         history.keyspace_jobs.emitted.is_some()
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        _: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, _: u64, history: &mut History) -> Handled {
         let number = self.commands[command..].iter().flatten().copied().next().expect("a submission ends");
         let worker = &mut self.workers[number];
         if let Some(error) = frame.error() {
@@ -288,8 +281,6 @@ impl PoolWorkload for KeyspaceJobs {
             worker.step = Step::Idle;
         }
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 fn key(number: usize) -> String {

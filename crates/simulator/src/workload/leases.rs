@@ -2,7 +2,7 @@
 //! token. The holder reads a count and writes the next one with a script that checks the lock, which is on
 //! another shard. If the lock is exclusive, no count is overwritten twice.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, Outcome, Reply};
 use resp::Frame;
@@ -81,13 +81,7 @@ impl PoolWorkload for Leases {
         self.is_over
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        _: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, _: u64, history: &mut History) -> Handled {
         let (worker, plan) = self.steps[command];
         let reply = match codec::outcome_of(frame) {
             Outcome::Done(reply) => reply,
@@ -125,6 +119,4 @@ impl PoolWorkload for Leases {
 
     // A lock isn't tied to a connection.
     fn handle_disconnect(&mut self, _: usize) {}
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -2,7 +2,7 @@
 //! them, so that reads reveal the order of the appends. A transaction is a MULTI, a single command, or one
 //! script of a pipeline. Some lists are JSON documents, whose elements are the names of their members.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, ListTxn, MicroOp, Outcome, Status};
 use resp::Frame;
@@ -63,12 +63,9 @@ enum Purpose {
     FinalRead(usize, usize),
 }
 
-type Handled = Result<bool, String>;
-
 impl ListAppend {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
-        out.commands.push(self.steps.len());
+        out.push(self.steps.len(), args);
         self.steps.push(Step { worker, purpose });
     }
 
@@ -234,6 +231,4 @@ impl PoolWorkload for ListAppend {
         // MULTI state belongs to the connection.
         self.begun[worker] = None;
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

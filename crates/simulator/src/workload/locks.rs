@@ -5,7 +5,7 @@
 //! The holder reads a count and writes the next count with two separate commands. If the lock is exclusive,
 //! no count is read twice.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, LockHold, Outcome, Reply};
 use resp::Frame;
@@ -65,8 +65,7 @@ fn claim_key(lock: usize, worker: &str) -> Option<Vec<u8>> {
 
 impl Locks {
     fn put(&mut self, worker: usize, lock: usize, args: &[&[u8]], out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
-        out.commands.push(self.steps.len());
+        out.push(self.steps.len(), args);
         self.steps.push(Step { worker, lock, plan: self.plans[worker] });
     }
 
@@ -130,13 +129,7 @@ impl PoolWorkload for Locks {
         self.is_over
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let Step { worker, lock, plan } = self.steps[command];
         let reply = match codec::outcome_of(frame) {
             Outcome::Done(reply) => reply,
@@ -190,6 +183,4 @@ impl PoolWorkload for Locks {
 
     // A lock isn't tied to a connection.
     fn handle_disconnect(&mut self, _: usize) {}
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

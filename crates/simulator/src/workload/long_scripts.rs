@@ -3,7 +3,7 @@
 //! expired.
 
 use super::MILLI;
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::History;
 use resp::{ErrorKind, Frame};
 use shard::scripting::{ExecutionStage, ScriptTask, Work};
@@ -85,19 +85,7 @@ impl PoolWorkload for LongScripts {
         out.think_time = out.rng.between(1, if is_long { 2_000 } else { 60 }) * MILLI;
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
-
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        _: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, _: u64, history: &mut History) -> Handled {
         if command == FIELD {
             let fields = &mut history.long_scripts;
             match (&frame, frame.elements()) {
@@ -119,10 +107,4 @@ impl PoolWorkload for LongScripts {
             _ => Err(format!("an increment got {}", crate::commands::render(&frame))),
         }
     }
-
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
-    fn handle_disconnect(&mut self, _: usize) {}
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -1,7 +1,7 @@
 //! A rate limiter, sessions, carts, presence, a bitmap and tokens in an available database, as applications
 //! write them. Each has a worker on several hosts. Uses the database that the `available` workload creates.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::patterns::{CART_TTL_MS, Pattern, PatternOp, Step};
 use crate::history::{History, Outcome, Reply};
@@ -90,8 +90,7 @@ fn command(pattern: Pattern, step: Step, key: u64, item: u64) -> String {
 
 impl Patterns {
     fn put(&mut self, worker: usize, args: &[&str], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, &args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
-        out.commands.push(self.steps.len());
+        out.push(self.steps.len(), args);
         self.steps.push((worker, purpose));
     }
 
@@ -166,13 +165,7 @@ impl PoolWorkload for Patterns {
         history.patterns.left.len() == PATTERNS.len()
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let (worker, purpose) = self.steps[command];
         let (worker, is_done) = (&mut self.workers[worker], frame.error().is_none());
         match purpose {
@@ -223,6 +216,4 @@ impl PoolWorkload for Patterns {
         // The next node may not have the worker's items yet.
         self.workers[worker] = Worker::default();
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

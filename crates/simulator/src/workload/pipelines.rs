@@ -1,7 +1,7 @@
 //! Writers send pipelines of writes and reads to sets on several shards, and readers look for the writes that
 //! are in flight.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::pipelines::{CommandId, Observation, Pipeline};
@@ -103,13 +103,7 @@ impl PoolWorkload for Pipelines {
         self.in_doubt.is_empty()
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let (id, write) = self.commands[command];
         let pipeline = &mut history.pipelines.sent[id.0];
         if let Frame::Integer(found) = frame {
@@ -140,10 +134,6 @@ impl PoolWorkload for Pipelines {
         let (id, write) = self.commands[command];
         self.in_doubt.extend((id == write).then_some(id));
     }
-
-    fn handle_disconnect(&mut self, _: usize) {}
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 /// Adds a command on the set member that stands for a write, either plainly or inside a script.

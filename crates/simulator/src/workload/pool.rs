@@ -10,6 +10,9 @@ use base::Rng;
 use resp::Frame;
 use std::fmt;
 
+/// Whether a command succeeded, or the description of a violation.
+pub type Handled = Result<bool, String>;
+
 /// The commands of a pool and the meaning of their replies. The workload assigns each command an id.
 pub trait PoolWorkload: fmt::Debug {
     /// Whether the workload waits for the end of a rolling upgrade, because the previous release fails it.
@@ -43,19 +46,15 @@ pub trait PoolWorkload: fmt::Debug {
     fn next(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission);
 
     /// Fills `out` with a worker's final reads. Adds none if they are done or another worker makes them.
-    fn next_final(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission);
+    fn next_final(&mut self, _worker: usize, _now: u64, _history: &mut History, _out: &mut Submission) {}
 
-    /// True once all final reads have completed.
-    fn final_reads_done(&self, history: &History) -> bool;
+    /// True once all final reads have completed. A workload that makes final reads must override this method.
+    fn final_reads_done(&self, _history: &History) -> bool {
+        true
+    }
 
-    /// Handles a reply. Returns whether the command succeeded, or the description of a violation.
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String>;
+    /// Handles the reply to a command.
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled;
 
     /// Handles a RESP3 push. Returns `false` if it is really the reply to a command, or the description of a
     /// violation.
@@ -70,13 +69,13 @@ pub trait PoolWorkload: fmt::Debug {
 
     /// Handles a command that will get no reply. `abandoned` is true if the client closed the connection
     /// itself.
-    fn handle_no_reply(&mut self, command: usize, abandoned: bool, now: u64, history: &mut History);
+    fn handle_no_reply(&mut self, _command: usize, _abandoned: bool, _now: u64, _history: &mut History) {}
 
     /// Handles the end of a worker's connection.
-    fn handle_disconnect(&mut self, worker: usize);
+    fn handle_disconnect(&mut self, _worker: usize) {}
 
     /// Handles a reply that a node sent to a worker that had already disconnected.
-    fn handle_undelivered(&mut self, frame: Frame, history: &mut History);
+    fn handle_undelivered(&mut self, _frame: Frame, _history: &mut History) {}
 }
 
 /// The commands that a worker is about to send, and how it waits for them.
@@ -107,6 +106,19 @@ pub struct Submission {
     pub idle_time: u64,
     /// Another worker, and a delay after which it disconnects if it is still waiting.
     pub disconnect: Option<(usize, u64)>,
+}
+
+impl Submission {
+    /// Appends a command. The workload gets `id` back with the command's reply.
+    pub fn push(&mut self, id: usize, args: &[impl AsRef<[u8]>]) {
+        resp::push_command(&mut self.bytes, args);
+        self.commands.push(id);
+    }
+
+    /// Appends a command whose arguments are separated by spaces.
+    pub fn push_line(&mut self, id: usize, line: &str) {
+        self.push(id, &Vec::from_iter(line.split(' ')));
+    }
 }
 
 /// The shared state that a pool reads and writes.

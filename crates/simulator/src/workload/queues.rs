@@ -2,7 +2,7 @@
 //! are shared by a producer, two consumers and a mover. The last two get rare bursts, for which several
 //! consumers wait. Some blocked clients disconnect, mostly just as an element arrives.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec, finish, operation};
 use crate::history::{History, ORDERED, Operation, Outcome, QUEUES, QueueAction, QueueIndex, Reply};
 use resp::Frame;
@@ -107,8 +107,7 @@ impl Queues {
             args.push(seconds.as_bytes().to_vec());
         }
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        codec::put(&mut out.bytes, &args);
-        out.commands.push(history.queues.calls.len());
+        out.push(history.queues.calls.len(), &args);
         history.queues.calls.push(operation(worker, action, now));
     }
 }
@@ -166,11 +165,10 @@ impl PoolWorkload for Queues {
         }
         for queue in 0..QUEUES as QueueIndex {
             if remaining(history, queue).is_none() {
-                codec::put(
-                    &mut out.bytes,
-                    &[b"LRANGE", &codec::queue_key(queue, self.cross_shard), b"0", b"-1"],
+                out.push(
+                    history.queues.calls.len(),
+                    &[&b"LRANGE"[..], &codec::queue_key(queue, self.cross_shard), b"0", b"-1"],
                 );
-                out.commands.push(history.queues.calls.len());
                 history.queues.calls.push(operation(worker, QueueAction::Remaining(queue), now));
             }
         }
@@ -180,13 +178,7 @@ impl PoolWorkload for Queues {
         (0..QUEUES as QueueIndex).all(|queue| remaining(history, queue).is_some())
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let outcome = codec::outcome_of(frame);
         let call = &mut history.queues.calls[command];
         let done = match (&call.action, &outcome) {
@@ -208,8 +200,6 @@ impl PoolWorkload for Queues {
             history.queues.abandoned.insert(command);
         }
     }
-
-    fn handle_disconnect(&mut self, _: usize) {}
 
     fn handle_undelivered(&mut self, frame: Frame, history: &mut History) {
         if let Outcome::Done(reply) = codec::outcome_of(frame) {

@@ -1,7 +1,7 @@
 //! Writers replace their documents in transactions across shards, and some of those abort. Readers search
 //! for all documents, while the index is created and rebuilt.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::searches::{DOCUMENTS, Found, Search, WRITERS, Write};
 use crate::history::{History, Outcome};
@@ -47,13 +47,10 @@ enum Purpose {
     FinalRead,
 }
 
-type Handled = Result<bool, String>;
-
 impl Searches {
     /// Adds a command whose arguments have no spaces.
     fn put(&mut self, command: &str, sent: (usize, Purpose, u64), out: &mut Submission) {
-        codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        out.commands.push(self.sent.len());
+        out.push_line(self.sent.len(), command);
         self.sent.push(sent);
     }
 
@@ -185,13 +182,9 @@ impl PoolWorkload for Searches {
         }
     }
 
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
     fn handle_disconnect(&mut self, worker: usize) {
         self.has_begun.get_mut(worker).map(std::mem::take);
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 fn random_query(out: &mut Submission) -> usize {

@@ -3,7 +3,7 @@
 
 use super::MILLI;
 use super::codec::outcome_of;
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::{History, Outcome, Reply, TtlKey};
 use resp::Frame;
 
@@ -74,25 +74,12 @@ impl PoolWorkload for ShortTtls {
         };
         let mut commands = templates[out.rng.below(templates.len() as u64) as usize].split(';').peekable();
         while let Some(command) = commands.next() {
-            resp::push_command(&mut out.bytes, &Vec::from_iter(command.split(' ').map(fill)));
-            out.commands.push(self.commands.len());
+            out.push(self.commands.len(), &Vec::from_iter(command.split(' ').map(fill)));
             self.commands.push(if commands.peek().is_some() { Purpose::Queue } else { purpose });
         }
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
-
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         match (self.commands[command], frame) {
             (Purpose::Queue, _) => return Ok(false),
             (_, frame) if frame.error_kind().is_some() => {
@@ -118,10 +105,4 @@ impl PoolWorkload for ShortTtls {
         }
         Ok(true)
     }
-
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
-    fn handle_disconnect(&mut self, _: usize) {}
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

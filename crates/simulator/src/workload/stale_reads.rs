@@ -1,7 +1,7 @@
 //! Clients of a user with bounded staleness read a few counters, and now and then increment one.
 
 use super::MILLI;
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::History;
 use crate::history::stale_reads::{Operation, STALENESS_MS};
 use resp::{ErrorKind, Frame};
@@ -33,8 +33,7 @@ enum Purpose {
 
 impl StaleReads {
     fn put(&mut self, command: &str, purpose: Purpose, out: &mut Submission) {
-        resp::push_command(&mut out.bytes, &Vec::from_iter(command.split(' ')));
-        out.commands.push(self.commands.len());
+        out.push_line(self.commands.len(), command);
         self.commands.push(purpose);
     }
 }
@@ -65,19 +64,7 @@ impl PoolWorkload for StaleReads {
         }
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
-
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let value = match &frame {
             Frame::Integer(value) => Some(*value),
             Frame::Null => Some(0),
@@ -96,11 +83,7 @@ impl PoolWorkload for StaleReads {
         Ok(true)
     }
 
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
     fn handle_disconnect(&mut self, worker: usize) {
         self.connections[worker] = None;
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -2,7 +2,7 @@
 //! keyspace events. They also increment counters, and cache the values they read until these are invalidated
 //! (CLIENT TRACKING). Each counter is used only briefly, so that a later invalidation can't mask a lost one.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, Outcome, Published, Status, Subscriber};
 use resp::Frame;
@@ -57,8 +57,7 @@ enum Purpose {
 
 impl Subscribers {
     fn put(&mut self, worker: usize, command: &str, purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        out.commands.push(self.steps.len());
+        out.push_line(self.steps.len(), command);
         self.steps.push((worker, purpose));
     }
 }
@@ -112,13 +111,7 @@ impl PoolWorkload for Subscribers {
         !self.stages.iter().any(|stage| matches!(stage, Stage::Subscribed(_)))
     }
 
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let ((worker, purpose), pubsub) = (self.steps[command], &mut history.pubsub);
         if let Frame::Error(_) = frame {
             match (purpose, codec::outcome_of(frame)) {
@@ -189,6 +182,4 @@ impl PoolWorkload for Subscribers {
     fn handle_disconnect(&mut self, worker: usize) {
         self.stages[worker] = Stage::default();
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -1,7 +1,7 @@
 //! Clients change counters in two databases, on every execution path, and swap those databases. They send in
 //! bursts, so that their commands meet in one log entry. Revisions are raised, as after a restore.
 
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::swaps::{Outcome, Request, Step};
@@ -58,8 +58,7 @@ struct Watch {
 
 impl Swaps {
     fn put(&mut self, args: &[&str], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, &args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
-        out.commands.push(self.commands.len());
+        out.push(self.commands.len(), args);
         self.commands.push(purpose);
     }
 
@@ -162,19 +161,7 @@ impl PoolWorkload for Swaps {
         }
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
-
-    fn final_reads_done(&self, _: &History) -> bool {
-        true
-    }
-
-    fn handle_reply(
-        &mut self,
-        command: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let is_ok = frame.error().is_none();
         let (worker, at) = match self.commands[command] {
             Purpose::Request(worker, at) => (worker, at),
@@ -224,8 +211,6 @@ impl PoolWorkload for Swaps {
     fn handle_disconnect(&mut self, worker: usize) {
         self.watches[worker] = None;
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
 /// The keys of a round's counters.

@@ -2,7 +2,7 @@
 //! and deletes most of them again.
 
 use super::MILLI;
-use super::pool::{PoolWorkload, Submission};
+use super::pool::{Handled, PoolWorkload, Submission};
 use crate::history::History;
 use crate::history::users::name;
 use resp::{ErrorKind, Frame};
@@ -56,8 +56,7 @@ impl PoolWorkload for Users {
             }
             Step::List => "ACL USERS",
         };
-        resp::push_command(&mut out.bytes, &Vec::from_iter(command.replace('@', &name(*number)).split(' ')));
-        out.commands.push(worker);
+        out.push(worker, &Vec::from_iter(command.replace('@', &name(*number)).split(' ')));
         self.sent_at[worker] = now;
         out.think_time = out.rng.between(1, 300) * MILLI;
     }
@@ -73,13 +72,7 @@ impl PoolWorkload for Users {
         history.users.listings.len() == WORKERS
     }
 
-    fn handle_reply(
-        &mut self,
-        worker: usize,
-        frame: Frame,
-        now: u64,
-        history: &mut History,
-    ) -> Result<bool, String> {
+    fn handle_reply(&mut self, worker: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let ((step, number), users) = (&mut self.workers[worker], &mut history.users);
         *step = match (*step, &frame) {
             _ if frame.error_kind().is_some_and(ErrorKind::is_transient) => return Ok(false),
@@ -108,13 +101,9 @@ impl PoolWorkload for Users {
         Ok(true)
     }
 
-    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
-
     fn handle_disconnect(&mut self, worker: usize) {
         // The next node may not know the user yet, and must delete it all the same.
         let step = &mut self.workers[worker].0;
         *step = if matches!(step, Step::Create) { Step::Create } else { Step::Delete };
     }
-
-    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }

@@ -359,15 +359,7 @@ impl Decode for Dots {
 /// A sorted list of origins, each with its list of intervals.
 impl Encode for Context {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(u32::try_from(self.seen.len()).expect("a cluster has far fewer than 4 Gi origins"));
-        for (origin, intervals) in &self.seen {
-            origin.encode(to);
-            to.u32(u32::try_from(intervals.len()).expect("gaps are filled long before there are 4 Gi"));
-            for (first, last) in intervals {
-                to.u64(*first);
-                to.u64(*last);
-            }
-        }
+        self.seen.encode(to);
     }
 }
 

@@ -28,6 +28,41 @@ macro_rules! codec {
     )+};
 }
 
+/// Implements [`Encode`] and [`Decode`] for an enum whose variants are a tag byte and then the sequence of
+/// their fields. The tags, the order given here and the fields' types are the format, so none may change. The
+/// text names the enum in the error for an unknown tag.
+#[macro_export]
+macro_rules! enum_codec {
+    ($name:ident, $what:literal, {
+        $($tag:literal => $variant:ident $(($($element:ident),+))? $({ $($field:ident),+ })?,)+
+    }) => {
+        impl $crate::codec::Encode for $name {
+            fn encode(&self, to: &mut $crate::codec::Encoder<'_>) {
+                match self {
+                    $(Self::$variant $(($($element),+))? $({ $($field),+ })? => {
+                        to.u8($tag);
+                        $($($crate::codec::Encode::encode($element, to);)+)?
+                        $($($crate::codec::Encode::encode($field, to);)+)?
+                    })+
+                }
+            }
+        }
+
+        impl $crate::codec::Decode for $name {
+            fn decode(from: &mut $crate::codec::Decoder) -> ::core::result::Result<Self, $crate::codec::DecodeError> {
+                match from.u8()? {
+                    $($tag => {
+                        $($(let $element = $crate::codec::Decode::decode(from)?;)+)?
+                        $($(let $field = $crate::codec::Decode::decode(from)?;)+)?
+                        Ok(Self::$variant $(($($element),+))? $({ $($field),+ })?)
+                    })+
+                    _ => Err($crate::codec::DecodeError::Invalid($what)),
+                }
+            }
+        }
+    };
+}
+
 /// A value that can be serialized.
 pub trait Encode {
     /// Appends the encoded value.
@@ -133,6 +168,13 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// A tag byte and the fields of an enum's variant. Several fields are passed as a tuple.
+    #[inline]
+    pub fn tagged(&mut self, tag: u8, fields: impl Encode) {
+        self.u8(tag);
+        fields.encode(self);
+    }
+
     /// A count and that many values.
     pub fn list<'v, T: Encode + 'v>(&mut self, values: impl ExactSizeIterator<Item = &'v T>) {
         self.u32(u32::try_from(values.len()).expect("lists are bounded far below 4 Gi elements"));
@@ -162,6 +204,11 @@ impl Decoder {
     /// How many bytes are left.
     pub fn remaining(&self) -> usize {
         self.rest.len()
+    }
+
+    /// The next byte, which is left in the input.
+    pub fn peek(&self) -> Result<u8, DecodeError> {
+        self.rest.first().copied().ok_or(DecodeError::Short)
     }
 
     /// Exactly `count` bytes, shared with the source.

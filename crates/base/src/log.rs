@@ -1,7 +1,6 @@
 //! Raft log types. The terminology follows the Raft paper (Ongaro and Ousterhout, "In Search of an
 //! Understandable Consensus Algorithm", 2014) and Ongaro's dissertation.
 
-use crate::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use crate::ids::{NodeId, ReplicaId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -181,101 +180,25 @@ crate::codec!(ReplicaId { node, generation }, Acknowledgement { replica, term })
 
 crate::codec!(HardState { term, vote, commit });
 
-impl Encode for Membership {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        for set in [&self.voters, &self.outgoing, &self.learners, &self.learners_next] {
-            to.list(set.iter());
-        }
-        to.bool(self.auto_leave);
-    }
-}
+crate::codec!(Membership { voters, outgoing, learners, learners_next, auto_leave });
 
-impl Decode for Membership {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let mut set = || Ok(from.list::<ReplicaId>()?.into_iter().collect());
-        let (voters, outgoing, learners, learners_next) = (set()?, set()?, set()?, set()?);
-        Ok(Self { voters, outgoing, learners, learners_next, auto_leave: from.bool()? })
-    }
-}
+crate::codec!(ConfigChange { transition, steps, context });
+crate::enum_codec!(Transition, "transition", {
+    0 => Auto,
+    1 => JointImplicit,
+    2 => JointExplicit,
+});
 
-impl Encode for ConfigChange {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(match self.transition {
-            Transition::Auto => 0,
-            Transition::JointImplicit => 1,
-            Transition::JointExplicit => 2,
-        });
-        to.list(self.steps.iter());
-        to.bytes(&self.context);
-    }
-}
+crate::enum_codec!(ConfigStep, "configuration step", {
+    0 => AddVoter(replica),
+    1 => AddLearner(replica),
+    2 => Remove(replica),
+    3 => Update(replica),
+});
 
-impl Decode for ConfigChange {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let transition = match from.u8()? {
-            0 => Transition::Auto,
-            1 => Transition::JointImplicit,
-            2 => Transition::JointExplicit,
-            _ => return Err(DecodeError::Invalid("transition")),
-        };
-        Ok(Self { transition, steps: from.list()?, context: from.bytes()? })
-    }
-}
-
-impl Encode for ConfigStep {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        let (kind, replica) = match self {
-            ConfigStep::AddVoter(replica) => (0, replica),
-            ConfigStep::AddLearner(replica) => (1, replica),
-            ConfigStep::Remove(replica) => (2, replica),
-            ConfigStep::Update(replica) => (3, replica),
-        };
-        to.u8(kind);
-        replica.encode(to);
-    }
-}
-
-impl Decode for ConfigStep {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let kind = from.u8()?;
-        let replica = ReplicaId::decode(from)?;
-        match kind {
-            0 => Ok(ConfigStep::AddVoter(replica)),
-            1 => Ok(ConfigStep::AddLearner(replica)),
-            2 => Ok(ConfigStep::Remove(replica)),
-            3 => Ok(ConfigStep::Update(replica)),
-            _ => Err(DecodeError::Invalid("configuration step")),
-        }
-    }
-}
-
-impl Encode for Entry {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.term.0);
-        to.u64(self.index.0);
-        match &self.payload {
-            Payload::Empty => to.u8(0),
-            Payload::Command(bytes) => {
-                to.u8(1);
-                to.bytes(bytes);
-            }
-            Payload::Config(change) => {
-                to.u8(2);
-                change.encode(to);
-            }
-        }
-    }
-}
-
-impl Decode for Entry {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (term, index) = (Term(from.u64()?), Index(from.u64()?));
-        let payload = match from.u8()? {
-            0 => Payload::Empty,
-            1 => Payload::Command(from.bytes()?),
-            2 => Payload::Config(ConfigChange::decode(from)?),
-            _ => return Err(DecodeError::Invalid("entry payload")),
-        };
-        Ok(Self { term, index, payload })
-    }
-}
+crate::codec!(Entry { term, index, payload });
+crate::enum_codec!(Payload, "entry payload", {
+    0 => Empty,
+    1 => Command(bytes),
+    2 => Config(change),
+});

@@ -298,170 +298,55 @@ pub fn outcome_of(reply: Bytes) -> Result<(CatalogOutcome, Index), DecodeError> 
     Ok((outcome, Index(from.u64()?)))
 }
 
-impl CatalogCommand {
-    /// The variant's tag in the log.
-    fn tag(&self) -> u8 {
-        match self {
-            CatalogCommand::AddNode { request } if request.host.is_some() => 21,
-            CatalogCommand::AddNode { request } if request.zone.is_some() => 23,
-            CatalogCommand::AddNode { .. } => 1,
-            CatalogCommand::RemoveNode { .. } => 2,
-            CatalogCommand::SetAddresses { .. } => 3,
-            CatalogCommand::ReplaceReplica { .. } => 4,
-            CatalogCommand::Set { .. } => 5,
-            CatalogCommand::Unset { .. } => 6,
-            CatalogCommand::SwapDatabases { .. } => 7,
-            CatalogCommand::SetUser { .. } => 8,
-            CatalogCommand::DeleteUsers { .. } => 9,
-            CatalogCommand::SetAll { .. } => 10,
-            CatalogCommand::PutLibraries { .. } => 11,
-            CatalogCommand::DeleteLibrary { .. } => 12,
-            CatalogCommand::FlushLibraries => 13,
-            CatalogCommand::LoadScript { .. } => 14,
-            CatalogCommand::FlushScripts => 15,
-            CatalogCommand::CreateDatabase { .. } => 16,
-            CatalogCommand::DropDatabase { .. } => 17,
-            CatalogCommand::ChangeMode { .. } => 18,
-            CatalogCommand::Fenced { .. } => 19,
-            CatalogCommand::RaiseVersion { .. } => 20,
-            CatalogCommand::Job(_) => 22,
-            CatalogCommand::SetZone { .. } => 24,
-            CatalogCommand::RebuildReplica { .. } => 25,
-            CatalogCommand::MarkAlive { .. } => 26,
-            CatalogCommand::Backup(_) => 27,
-            CatalogCommand::BeginDrain { .. } => 28,
-            CatalogCommand::EndDrain(_) => 29,
-            CatalogCommand::PreferLeader { .. } => 30,
-            CatalogCommand::MarkDead { .. } => 31,
-            CatalogCommand::BeginSplit { .. } => 32,
-            CatalogCommand::FinishSplit { .. } => 33,
-            CatalogCommand::MoveReplica(_) => 34,
-            CatalogCommand::AddLocalDatabase { .. } => 35,
-            CatalogCommand::SetDatabaseOptions { .. } => 36,
-            CatalogCommand::Index(_) => 37,
-            CatalogCommand::Swap(_) => 38,
-            CatalogCommand::AtEpoch { .. } => 39,
-        }
-    }
-}
-
 impl Encode for CatalogCommand {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u8(VERSION);
-        to.u8(self.tag());
         match self {
-            CatalogCommand::AddNode { request } => request.encode(to),
-            CatalogCommand::RemoveNode { node, force } => {
-                to.u32(node.0);
-                to.bool(*force);
-            }
-            CatalogCommand::SetAddresses { node, addresses } => {
-                to.u32(node.0);
-                addresses.encode(to);
-            }
-            CatalogCommand::ReplaceReplica { group, replica } => {
-                to.u32(group.0);
-                replica.encode(to);
-            }
-            CatalogCommand::Set { key, value } => {
-                to.str(key);
-                to.str(value);
-            }
-            CatalogCommand::Unset { key } => to.str(key),
-            CatalogCommand::SwapDatabases { a, b } => [a, b].into_iter().for_each(|index| to.u32(index.0)),
-            CatalogCommand::SetUser { name, rules } => {
-                to.bytes(name);
-                to.list(rules.iter());
-            }
-            CatalogCommand::DeleteUsers { names } => to.list(names.iter()),
-            CatalogCommand::SetAll { settings } => to.list(settings.iter()),
-            CatalogCommand::PutLibraries { libraries, policy } => {
-                to.list(libraries.iter());
-                policy.encode(to);
-            }
-            CatalogCommand::DeleteLibrary { name } => to.str(name),
-            CatalogCommand::LoadScript { text } => to.bytes(text),
-            CatalogCommand::FlushLibraries | CatalogCommand::FlushScripts => {}
-            CatalogCommand::CreateDatabase { .. }
-            | CatalogCommand::AddLocalDatabase { .. }
-            | CatalogCommand::SetDatabaseOptions { .. }
-            | CatalogCommand::DropDatabase { .. }
-            | CatalogCommand::ChangeMode { .. }
-            | CatalogCommand::Fenced { .. } => self.encode_database_change(to),
-            CatalogCommand::RaiseVersion { version } => to.u32(*version),
-            CatalogCommand::Job(change) => change.encode(to),
-            CatalogCommand::Index(change) => change.encode(to),
-            CatalogCommand::Swap(step) => step.encode(to),
-            CatalogCommand::AtEpoch { epoch, commands } => {
-                to.u64(*epoch);
-                to.list(Vec::from_iter(commands.iter().map(Encode::to_bytes)).iter());
-            }
-            CatalogCommand::SetZone { node, zone } => {
-                node.encode(to);
-                to.str(zone);
-            }
-            CatalogCommand::RebuildReplica { group, dead, on } => {
-                to.u32(group.0);
-                dead.encode(to);
-                on.encode(to);
-            }
-            CatalogCommand::MarkAlive { host } => host.encode(to),
-            CatalogCommand::BeginSplit { parent, at } => {
-                to.u32(parent.0);
-                to.option(at.as_ref());
-            }
-            CatalogCommand::FinishSplit { child, origin } => {
-                to.u32(child.0);
-                to.u64(origin.0);
-            }
-            CatalogCommand::MoveReplica(step) => step.encode(to),
-            CatalogCommand::MarkDead { hosts } => to.list(hosts.iter()),
-            CatalogCommand::Backup(change) => change.encode(to),
-            CatalogCommand::BeginDrain { asker, down } => {
-                encode_session(to, *asker);
-                to.list(down.iter());
-            }
-            CatalogCommand::EndDrain(returned) => encode_session(to, *returned),
-            CatalogCommand::PreferLeader { group, node } => {
-                [group.0, node.0].into_iter().for_each(|id| to.u32(id))
-            }
-        }
-    }
-}
-
-impl CatalogCommand {
-    fn encode_database_change(&self, to: &mut Encoder<'_>) {
-        match self {
+            CatalogCommand::AddNode { request } if request.host.is_some() => to.tagged(21, request),
+            CatalogCommand::AddNode { request } if request.zone.is_some() => to.tagged(23, request),
+            CatalogCommand::AddNode { request } => to.tagged(1, request),
+            CatalogCommand::RemoveNode { node, force } => to.tagged(2, (node, force)),
+            CatalogCommand::SetAddresses { node, addresses } => to.tagged(3, (node, addresses)),
+            CatalogCommand::ReplaceReplica { group, replica } => to.tagged(4, (group, replica)),
+            CatalogCommand::Set { key, value } => to.tagged(5, (key, value)),
+            CatalogCommand::Unset { key } => to.tagged(6, key),
+            CatalogCommand::SwapDatabases { a, b } => to.tagged(7, (a, b)),
+            CatalogCommand::SetUser { name, rules } => to.tagged(8, (name, rules)),
+            CatalogCommand::DeleteUsers { names } => to.tagged(9, names),
+            CatalogCommand::SetAll { settings } => to.tagged(10, settings),
+            CatalogCommand::PutLibraries { libraries, policy } => to.tagged(11, (libraries, policy)),
+            CatalogCommand::DeleteLibrary { name } => to.tagged(12, name),
+            CatalogCommand::FlushLibraries => to.u8(13),
+            CatalogCommand::LoadScript { text } => to.tagged(14, text),
+            CatalogCommand::FlushScripts => to.u8(15),
             CatalogCommand::CreateDatabase { name, mode, index } => {
-                to.str(name);
-                mode.encode(to);
-                to.bool(index.is_some());
-                to.u32(index.map_or(0, |index| index.0));
+                to.tagged(16, (name, mode, index.is_some(), index.map_or(0, |index| index.0)))
             }
+            CatalogCommand::DropDatabase { id, force } => to.tagged(17, (id, force)),
+            CatalogCommand::ChangeMode { id, mode } => to.tagged(18, (id, mode)),
+            CatalogCommand::Fenced { id, number, holder, keys } => to.tagged(19, (id, number, holder, keys)),
+            CatalogCommand::RaiseVersion { version } => to.tagged(20, version),
+            CatalogCommand::Job(change) => to.tagged(22, change),
+            CatalogCommand::SetZone { node, zone } => to.tagged(24, (node, zone)),
+            CatalogCommand::RebuildReplica { group, dead, on } => to.tagged(25, (group, dead, on)),
+            CatalogCommand::MarkAlive { host } => to.tagged(26, host),
+            CatalogCommand::Backup(change) => to.tagged(27, change),
+            CatalogCommand::BeginDrain { asker, down } => to.tagged(28, (asker, down)),
+            CatalogCommand::EndDrain(returned) => to.tagged(29, returned),
+            CatalogCommand::PreferLeader { group, node } => to.tagged(30, (group, node)),
+            CatalogCommand::MarkDead { hosts } => to.tagged(31, hosts),
+            CatalogCommand::BeginSplit { parent, at } => to.tagged(32, (parent, at)),
+            CatalogCommand::FinishSplit { child, origin } => to.tagged(33, (child, origin)),
+            CatalogCommand::MoveReplica(step) => to.tagged(34, step),
             CatalogCommand::AddLocalDatabase { name, node, index } => {
-                to.str(name);
-                node.encode(to);
-                to.option(index.map(|index| u64::from(index.0)).as_ref());
+                to.tagged(35, (name, node, index.map(|index| u64::from(index.0))))
             }
-            CatalogCommand::SetDatabaseOptions { id, changes } => {
-                to.u64(id.0);
-                to.list(changes.iter());
+            CatalogCommand::SetDatabaseOptions { id, changes } => to.tagged(36, (id, changes)),
+            CatalogCommand::Index(change) => to.tagged(37, change),
+            CatalogCommand::Swap(step) => to.tagged(38, step),
+            CatalogCommand::AtEpoch { epoch, commands } => {
+                to.tagged(39, (epoch, Vec::from_iter(commands.iter().map(Encode::to_bytes))))
             }
-            CatalogCommand::DropDatabase { id, force } => {
-                to.u64(id.0);
-                to.bool(*force);
-            }
-            CatalogCommand::ChangeMode { id, mode } => {
-                to.u64(id.0);
-                mode.encode(to);
-            }
-            CatalogCommand::Fenced { id, number, holder, keys } => {
-                to.u64(id.0);
-                to.u64(*number);
-                holder.encode(to);
-                to.u64(*keys);
-            }
-            _ => unreachable!("the caller writes all others"),
         }
     }
 }
@@ -520,8 +405,8 @@ impl Decode for CatalogCommand {
             },
             26 => CatalogCommand::MarkAlive { host: NodeId::decode(from)? },
             27 => CatalogCommand::Backup(BackupChange::decode(from)?),
-            28 => CatalogCommand::BeginDrain { asker: decode_session(from)?, down: from.list()? },
-            29 => CatalogCommand::EndDrain(decode_session(from)?),
+            28 => CatalogCommand::BeginDrain { asker: SessionId::decode(from)?, down: from.list()? },
+            29 => CatalogCommand::EndDrain(SessionId::decode(from)?),
             30 => CatalogCommand::PreferLeader { group: GroupId(from.u32()?), node: NodeId(from.u32()?) },
             31 => CatalogCommand::MarkDead { hosts: from.list()? },
             32 => CatalogCommand::BeginSplit { parent: GroupId(from.u32()?), at: from.option()? },
@@ -576,44 +461,18 @@ impl Encode for CatalogOutcome {
         to.u8(VERSION);
         match self {
             CatalogOutcome::Done => to.u8(1),
-            CatalogOutcome::Joined { node } => {
-                to.u8(2);
-                to.u32(node.0);
-            }
-            CatalogOutcome::Replaced { replica } => {
-                to.u8(3);
-                replica.encode(to);
-            }
+            CatalogOutcome::Joined { node } => to.tagged(2, node),
+            CatalogOutcome::Replaced { replica } => to.tagged(3, replica),
             CatalogOutcome::Rejected(why) => {
                 to.u8(4);
                 to.str(why.text());
             }
-            CatalogOutcome::Deleted(count) => {
-                to.u8(5);
-                to.u32(*count);
-            }
-            CatalogOutcome::Database { index, id, complete } => {
-                to.u8(6);
-                to.u32(index.0);
-                to.u64(id.0);
-                to.bool(*complete);
-            }
-            CatalogOutcome::JobStopping(job) => {
-                to.u8(7);
-                to.u64(job.0);
-            }
-            CatalogOutcome::Moving(step) => {
-                to.u8(9);
-                step.encode(to);
-            }
-            CatalogOutcome::Splitting(child) => {
-                to.u8(8);
-                to.u32(child.0);
-            }
-            CatalogOutcome::SwapOpened(fence) => {
-                to.u8(10);
-                to.u64(fence.0);
-            }
+            CatalogOutcome::Deleted(count) => to.tagged(5, count),
+            CatalogOutcome::Database { index, id, complete } => to.tagged(6, (index, id, complete)),
+            CatalogOutcome::JobStopping(job) => to.tagged(7, job),
+            CatalogOutcome::Splitting(child) => to.tagged(8, child),
+            CatalogOutcome::Moving(step) => to.tagged(9, step),
+            CatalogOutcome::SwapOpened(fence) => to.tagged(10, fence),
             CatalogOutcome::SwapConflict => to.u8(11),
         }
     }
@@ -641,15 +500,6 @@ impl Decode for CatalogOutcome {
             _ => return Err(DecodeError::Invalid("a catalog outcome's kind")),
         })
     }
-}
-
-fn encode_session(to: &mut Encoder<'_>, session: SessionId) {
-    session.node.encode(to);
-    to.u64(session.incarnation);
-}
-
-fn decode_session(from: &mut Decoder) -> Result<SessionId, DecodeError> {
-    Ok(SessionId { node: NodeId::decode(from)?, incarnation: from.u64()? })
 }
 
 fn check_version(from: &mut Decoder) -> Result<(), DecodeError> {

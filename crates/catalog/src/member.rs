@@ -1,6 +1,5 @@
 //! A member's addresses, and its request to join.
 
-use crate::state::codec::{decode_u128, encode_u128};
 use base::NodeId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 
@@ -40,7 +39,7 @@ pub struct JoinRequest {
 impl JoinRequest {
     /// Decodes a request. The preceding tag determines `has_host` and `has_zone`.
     pub fn read(from: &mut Decoder, has_host: bool, has_zone: bool) -> Result<Self, DecodeError> {
-        let (nonce, addresses) = (decode_u128(from)?, Addresses::decode(from)?);
+        let (nonce, addresses) = (u128::decode(from)?, Addresses::decode(from)?);
         let host = has_host.then(|| NodeId::decode(from)).transpose()?;
         Ok(Self { nonce, addresses, host, zone: has_zone.then(|| from.string()).transpose()? })
     }
@@ -48,7 +47,7 @@ impl JoinRequest {
 
 impl Encode for JoinRequest {
     fn encode(&self, to: &mut Encoder<'_>) {
-        encode_u128(to, self.nonce);
+        self.nonce.encode(to);
         self.addresses.encode(to);
         match (self.host, &self.zone) {
             (Some(host), _) => host.encode(to),

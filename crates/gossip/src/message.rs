@@ -1,8 +1,6 @@
 //! Gossip messages, specified in `docs/formats/gossip.md`. They may be lost, duplicated, delayed and
 //! reordered. Nothing depends on a single message, because a node detects missing data and requests it again.
 
-use alloc::vec::Vec;
-use base::NodeId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 
 /// Delta broadcast messages.
@@ -64,26 +62,13 @@ impl Decode for Message {
         if from.u8()? != VERSION {
             return Err(DecodeError::Invalid("the gossip version"));
         }
-        match from.u8()? {
-            kind @ 1..=15 => Probe::decode(kind, from).map(Message::Probe),
-            kind @ 16..=31 => Broadcast::decode(kind, from).map(Message::Broadcast),
-            kind @ 32..=47 => Repair::decode(kind, from).map(Message::Repair),
+        match from.peek()? {
+            1..=15 => Probe::decode(from).map(Message::Probe),
+            16..=31 => Broadcast::decode(from).map(Message::Broadcast),
+            32..=47 => Repair::decode(from).map(Message::Repair),
             _ => Err(DecodeError::Invalid("a gossip message kind")),
         }
     }
-}
-
-fn encode_nodes(nodes: &[NodeId], to: &mut Encoder<'_>) {
-    to.u32(u32::try_from(nodes.len()).expect("a cluster has far fewer than 4 Gi nodes"));
-    nodes.iter().for_each(|node| to.u32(node.0));
-}
-
-fn decode_nodes(from: &mut Decoder) -> Result<Vec<NodeId>, DecodeError> {
-    let count = from.u32()? as usize;
-    if count > from.remaining() / 4 {
-        return Err(DecodeError::Short);
-    }
-    (0..count).map(|_| from.u32().map(NodeId)).collect()
 }
 
 #[cfg(test)]

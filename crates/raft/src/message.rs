@@ -1,7 +1,6 @@
 //! Raft messages, with their encoding and validation.
 
 use alloc::vec::Vec;
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, Entry, Index, Membership, ReplicaId, Term, Time};
 use bytes::Bytes;
 
@@ -189,190 +188,38 @@ impl Body {
     pub const fn is_heartbeat(&self) -> bool {
         matches!(self, Body::Heartbeat { .. } | Body::HeartbeatReply { .. } | Body::Promise { .. })
     }
-
-    const fn tag(&self) -> u8 {
-        match self {
-            Body::PreVote { .. } => 1,
-            Body::PreVoteReply { .. } => 2,
-            Body::Vote { .. } => 3,
-            Body::VoteReply { .. } => 4,
-            Body::Append { .. } => 5,
-            Body::AppendReply { .. } => 6,
-            Body::Heartbeat { .. } => 7,
-            Body::HeartbeatReply { .. } => 8,
-            Body::Snapshot { .. } => 9,
-            Body::SnapshotReply { .. } => 10,
-            Body::TimeoutNow => 11,
-            Body::TailQuery { .. } => 12,
-            Body::TailReply { .. } => 13,
-            Body::Promise { .. } => 14,
-            Body::Committed { .. } => 15,
-        }
-    }
 }
 
 base::codec!(Message { from, to, term, body });
 
-impl Encode for Body {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(self.tag());
-        match self {
-            Body::PreVote { last_index, last_term } => {
-                to.u64(last_index.0);
-                to.u64(last_term.0);
-            }
-            Body::Vote { last_index, last_term, transfer } => {
-                to.u64(last_index.0);
-                to.u64(last_term.0);
-                to.bool(*transfer);
-            }
-            Body::PreVoteReply { response } | Body::VoteReply { response } => response.encode(to),
-            Body::Append { prev_index, prev_term, commit, entries, sent } => {
-                to.u64(prev_index.0);
-                to.u64(prev_term.0);
-                to.u64(commit.0);
-                to.list(entries.iter());
-                to.u64(sent.as_nanos());
-            }
-            Body::AppendReply { result, sent } => {
-                result.encode(to);
-                to.u64(sent.as_nanos());
-            }
-            Body::Heartbeat { commit, sent, round } => {
-                to.u64(commit.0);
-                to.u64(sent.as_nanos());
-                to.u64(*round);
-            }
-            Body::HeartbeatReply { sent, round } => {
-                to.u64(sent.as_nanos());
-                to.u64(*round);
-            }
-            Body::Snapshot { index, term, membership, manifest, sent } => {
-                to.u64(index.0);
-                to.u64(term.0);
-                membership.encode(to);
-                to.bytes(manifest);
-                to.u64(sent.as_nanos());
-            }
-            Body::SnapshotReply { index, installed } => {
-                to.u64(index.0);
-                to.bool(*installed);
-            }
-            Body::Committed { index, term } => {
-                to.u64(index.0);
-                to.u64(term.0);
-            }
-            Body::TimeoutNow => {}
-            Body::Promise { sent, duration } => {
-                to.u64(sent.as_nanos());
-                to.u64(duration.as_nanos() as u64);
-            }
-            Body::TailQuery { nonce, last_index } | Body::TailReply { nonce, last_index } => {
-                to.u64(*nonce);
-                to.u64(last_index.0);
-            }
-        }
-    }
-}
+base::enum_codec!(Body, "a Raft message", {
+    1 => PreVote { last_index, last_term },
+    2 => PreVoteReply { response },
+    3 => Vote { last_index, last_term, transfer },
+    4 => VoteReply { response },
+    5 => Append { prev_index, prev_term, commit, entries, sent },
+    6 => AppendReply { result, sent },
+    7 => Heartbeat { commit, sent, round },
+    8 => HeartbeatReply { sent, round },
+    9 => Snapshot { index, term, membership, manifest, sent },
+    10 => SnapshotReply { index, installed },
+    11 => TimeoutNow,
+    12 => TailQuery { nonce, last_index },
+    13 => TailReply { nonce, last_index },
+    14 => Promise { sent, duration },
+    15 => Committed { index, term },
+});
 
-impl Decode for Body {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Body::PreVote { last_index: index(from)?, last_term: term(from)? },
-            2 => Body::PreVoteReply { response: VoteResponse::decode(from)? },
-            3 => Body::Vote { last_index: index(from)?, last_term: term(from)?, transfer: from.bool()? },
-            4 => Body::VoteReply { response: VoteResponse::decode(from)? },
-            5 => Body::Append {
-                prev_index: index(from)?,
-                prev_term: term(from)?,
-                commit: index(from)?,
-                entries: from.list()?,
-                sent: time(from)?,
-            },
-            6 => Body::AppendReply { result: AppendResult::decode(from)?, sent: time(from)? },
-            7 => Body::Heartbeat { commit: index(from)?, sent: time(from)?, round: from.u64()? },
-            8 => Body::HeartbeatReply { sent: time(from)?, round: from.u64()? },
-            9 => Body::Snapshot {
-                index: index(from)?,
-                term: term(from)?,
-                membership: Membership::decode(from)?,
-                manifest: from.bytes()?,
-                sent: time(from)?,
-            },
-            10 => Body::SnapshotReply { index: index(from)?, installed: from.bool()? },
-            11 => Body::TimeoutNow,
-            12 => Body::TailQuery { nonce: from.u64()?, last_index: index(from)? },
-            13 => Body::TailReply { nonce: from.u64()?, last_index: index(from)? },
-            14 => Body::Promise { sent: time(from)?, duration: Duration::from_nanos(from.u64()?) },
-            15 => Body::Committed { index: index(from)?, term: term(from)? },
-            _ => return Err(DecodeError::Invalid("a Raft message")),
-        })
-    }
-}
+base::enum_codec!(VoteResponse, "a vote response", {
+    0 => Rejected,
+    1 => Granted,
+    2 => GrantedIfUnanimous,
+});
 
-impl Encode for VoteResponse {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(match self {
-            VoteResponse::Rejected => 0,
-            VoteResponse::Granted => 1,
-            VoteResponse::GrantedIfUnanimous => 2,
-        });
-    }
-}
-
-impl Decode for VoteResponse {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            0 => Ok(VoteResponse::Rejected),
-            1 => Ok(VoteResponse::Granted),
-            2 => Ok(VoteResponse::GrantedIfUnanimous),
-            _ => Err(DecodeError::Invalid("a vote response")),
-        }
-    }
-}
-
-impl Encode for AppendResult {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            AppendResult::Matched(matched) => {
-                to.u8(0);
-                to.u64(matched.0);
-            }
-            AppendResult::Rejected { rejected, hint_index, hint_term } => {
-                to.u8(1);
-                to.u64(rejected.0);
-                to.u64(hint_index.0);
-                to.u64(hint_term.0);
-            }
-        }
-    }
-}
-
-impl Decode for AppendResult {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            0 => Ok(AppendResult::Matched(index(from)?)),
-            1 => Ok(AppendResult::Rejected {
-                rejected: index(from)?,
-                hint_index: index(from)?,
-                hint_term: term(from)?,
-            }),
-            _ => Err(DecodeError::Invalid("an append result")),
-        }
-    }
-}
-
-fn index(from: &mut Decoder) -> Result<Index, DecodeError> {
-    from.u64().map(Index)
-}
-
-fn term(from: &mut Decoder) -> Result<Term, DecodeError> {
-    from.u64().map(Term)
-}
-
-fn time(from: &mut Decoder) -> Result<Time, DecodeError> {
-    from.u64().map(Time::from_nanos)
-}
+base::enum_codec!(AppendResult, "an append result", {
+    0 => Matched(index),
+    1 => Rejected { rejected, hint_index, hint_term },
+});
 
 /// An upper bound that no real index or term reaches. Messages that exceed it are invalid.
 const POSITION_MAX: u64 = 1 << 60;

@@ -326,11 +326,7 @@ impl Encode for Row {
         to.u64(self.score.to_bits());
         to.u32((self.distance as f32).to_bits());
         to.list(self.values.iter());
-        to.u32(self.content.len() as u32);
-        for (name, value) in &self.content {
-            to.bytes(name);
-            value.encode(to);
-        }
+        self.content.encode(to);
     }
 }
 
@@ -339,14 +335,6 @@ impl Decode for Row {
         let (key, score, distance) =
             (from.bytes()?, f64::from_bits(from.u64()?), f32::from_bits(from.u32()?).into());
         let values = from.list()?.into();
-        let content = (0..from.u32()?).map(|_| Ok((from.bytes()?, Value::decode(from)?)));
-        Ok(Self {
-            document: None,
-            key,
-            score,
-            distance,
-            values,
-            content: content.collect::<std::result::Result<_, _>>()?,
-        })
+        Ok(Self { document: None, key, score, distance, values, content: from.list()? })
     }
 }

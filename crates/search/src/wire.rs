@@ -51,72 +51,40 @@ pub enum Answer {
     Failed(String),
 }
 
-impl Encode for Question {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.index);
-        match &self.subject {
-            Subject::Status(last) | Subject::Keys(last) => {
-                to.u8(if matches!(self.subject, Subject::Status(_)) { 1 } else { 2 });
-                last.encode(to);
-            }
-            Subject::Statistics(pin, args, edition) | Subject::Rows(pin, args, edition, _) => {
-                to.u8(match (&self.subject, edition) {
-                    (Subject::Statistics(..), Edition::V26) => 3,
-                    (_, Edition::V26) => 4,
-                    (Subject::Statistics(..), Edition::V27) => 5,
-                    (_, Edition::V27) => 6,
-                });
-                to.u64(pin.token);
-                to.u64(pin.stamp);
-                to.list(args.iter());
-            }
-        }
-        if let Subject::Rows(.., statistics) = &self.subject {
-            statistics.encode(to);
-        }
-    }
-}
+base::codec!(Question { index, subject }, Pin { token, stamp });
 
-impl Decode for Question {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let pin = |from: &mut Decoder| Ok(Pin { token: from.u64()?, stamp: from.u64()? });
-        let index = from.u64()?;
-        let subject = match from.u8()? {
-            1 => Subject::Status(Slot::decode(from)?),
-            2 => Subject::Keys(Slot::decode(from)?),
-            3 => Subject::Statistics(pin(from)?, from.list()?, Edition::V26),
-            4 => Subject::Rows(pin(from)?, from.list()?, Edition::V26, Statistics::decode(from)?),
-            5 => Subject::Statistics(pin(from)?, from.list()?, Edition::V27),
-            6 => Subject::Rows(pin(from)?, from.list()?, Edition::V27, Statistics::decode(from)?),
-            _ => return Err(DecodeError::Invalid("the kind of a search's question")),
-        };
-        Ok(Self { index, subject })
-    }
-}
-
-impl Encode for Answer {
+impl Encode for Subject {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            Answer::Status(status) => (to.u8(1), status.encode(to)),
-            Answer::Keys(keys) => (to.u8(2), to.list(keys.iter())),
-            Answer::Statistics(statistics) => (to.u8(3), statistics.encode(to)),
-            Answer::Rows(rows) => (to.u8(4), to.bytes(rows)),
-            Answer::Retry => (to.u8(5), ()),
-            Answer::Failed(error) => (to.u8(6), to.str(error)),
-        };
+            Self::Status(last) => to.tagged(1, last),
+            Self::Keys(last) => to.tagged(2, last),
+            Self::Statistics(pin, args, Edition::V26) => to.tagged(3, (pin, args)),
+            Self::Rows(pin, args, Edition::V26, statistics) => to.tagged(4, (pin, args, statistics)),
+            Self::Statistics(pin, args, Edition::V27) => to.tagged(5, (pin, args)),
+            Self::Rows(pin, args, Edition::V27, statistics) => to.tagged(6, (pin, args, statistics)),
+        }
     }
 }
 
-impl Decode for Answer {
+impl Decode for Subject {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match from.u8()? {
-            1 => Answer::Status(Status::decode(from)?),
-            2 => Answer::Keys(from.list()?),
-            3 => Answer::Statistics(Statistics::decode(from)?),
-            4 => Answer::Rows(from.bytes()?),
-            5 => Answer::Retry,
-            6 => Answer::Failed(from.string()?),
-            _ => return Err(DecodeError::Invalid("the kind of a search's answer")),
+            1 => Self::Status(Slot::decode(from)?),
+            2 => Self::Keys(Slot::decode(from)?),
+            3 => Self::Statistics(Pin::decode(from)?, from.list()?, Edition::V26),
+            4 => Self::Rows(Pin::decode(from)?, from.list()?, Edition::V26, Statistics::decode(from)?),
+            5 => Self::Statistics(Pin::decode(from)?, from.list()?, Edition::V27),
+            6 => Self::Rows(Pin::decode(from)?, from.list()?, Edition::V27, Statistics::decode(from)?),
+            _ => return Err(DecodeError::Invalid("the kind of a search's question")),
         })
     }
 }
+
+base::enum_codec!(Answer, "the kind of a search's answer", {
+    1 => Status(status),
+    2 => Keys(keys),
+    3 => Statistics(statistics),
+    4 => Rows(rows),
+    5 => Retry,
+    6 => Failed(error),
+});

@@ -33,7 +33,7 @@
 //! only this user's processes are served; see `crate::local_peers`.
 
 use crate::stream::Stream;
-use base::codec::{DecodeError, Decoder, Encoder};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, NodeId};
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
@@ -333,7 +333,7 @@ pub async fn dial(
         let mut response = [0; RESPONSE_BYTES];
         stream.read_exact(&mut response).await?;
         let mut fields = Decoder::new(Bytes::copy_from_slice(&response));
-        let found = Identity { cluster: get_u128(&mut fields)?, node: NodeId(fields.u32()?) };
+        let found = Identity { cluster: u128::decode(&mut fields)?, node: NodeId(fields.u32()?) };
         if let DialRequest::Member { me, to, .. } = request {
             check_cluster(found.cluster, me.cluster)?;
             if found.node != *to {
@@ -522,7 +522,7 @@ fn encode_hello(request: &DialRequest, nonce: &[u8; NONCE_BYTES]) -> Vec<u8> {
         DialRequest::Joiner => (JOINER, 0, NodeId::NONE, NodeId::NONE),
     };
     to.u8(kind);
-    put_u128(&mut to, cluster);
+    cluster.encode(&mut to);
     to.u32(from.0);
     to.u32(node.0);
     hello.extend_from_slice(nonce);
@@ -534,7 +534,7 @@ fn encode_response(me: &Identity, nonce: &[u8; NONCE_BYTES]) -> Vec<u8> {
     put_preface(&mut response);
     let mut to = Encoder::new(&mut response);
     to.u8(ACCEPTED);
-    put_u128(&mut to, me.cluster);
+    me.cluster.encode(&mut to);
     to.u32(me.node.0);
     response.extend_from_slice(nonce);
     response
@@ -551,7 +551,7 @@ fn version_of(preface: &[u8]) -> Result<u16, HandshakeError> {
 /// Returns the kind, the cluster, the dialer and the expected acceptor.
 fn decode_hello(hello: &[u8; HELLO_BYTES]) -> Result<(u8, u128, NodeId, NodeId), DecodeError> {
     let mut fields = Decoder::new(Bytes::copy_from_slice(&hello[PREFACE_BYTES..]));
-    Ok((fields.u8()?, get_u128(&mut fields)?, NodeId(fields.u32()?), NodeId(fields.u32()?)))
+    Ok((fields.u8()?, u128::decode(&mut fields)?, NodeId(fields.u32()?), NodeId(fields.u32()?)))
 }
 
 fn check_hello(hello: &[u8; HELLO_BYTES], me: &Identity) -> Result<InboundPeer, HandshakeError> {
@@ -648,15 +648,6 @@ fn mac(key: &[u8], role: &[u8], transcript: &[u8]) -> Hmac<Sha256> {
         mac.update(part);
     }
     mac
-}
-
-pub(crate) fn put_u128(to: &mut Encoder<'_>, value: u128) {
-    to.u64(value as u64);
-    to.u64((value >> 64) as u64);
-}
-
-pub(crate) fn get_u128(from: &mut Decoder) -> Result<u128, DecodeError> {
-    Ok(u128::from(from.u64()?) | u128::from(from.u64()?) << 64)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ pub(crate) mod credential;
 pub mod survey;
 
 use crate::config::Settings;
-use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret, get_u128, put_u128};
+use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret};
 use crate::inbound::{read_frame, write_frame};
 use crate::peers;
 use crate::random;
@@ -286,7 +286,7 @@ impl Encode for Reply {
         match &self.0 {
             JoinReply::Accepted { cluster, node, peers } => {
                 to.u8(WELCOME);
-                put_u128(to, *cluster);
+                cluster.encode(to);
                 to.u32(node.0);
                 to.u32(u32::try_from(peers.len()).expect("clusters are far smaller"));
                 for peer in peers {
@@ -306,7 +306,7 @@ impl Decode for Reply {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         match from.u8()? {
             WELCOME => {
-                let (cluster, node) = (get_u128(from)?, NodeId(from.u32()?));
+                let (cluster, node) = (u128::decode(from)?, NodeId(from.u32()?));
                 let mut peers = Vec::new();
                 for _ in 0..from.u32()? {
                     peers.push(PeerAddress { node: NodeId(from.u32()?), address: from.string()? });

@@ -77,18 +77,13 @@ impl History {
 
 impl Encode for History {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.entries.len() as u32);
-        for (index, kept) in &self.entries {
-            index.encode(to);
-            kept.encode(to);
-        }
+        to.list(self.entries.iter());
     }
 }
 
 impl Decode for History {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let entries = (0..from.u32()?).map(|_| Ok((Index::decode(from)?, Allowance::decode(from)?)));
-        Ok(Self { entries: entries.collect::<Result<_, DecodeError>>()?, awaited: None })
+        Ok(Self { entries: from.list()?.into(), awaited: None })
     }
 }
 

@@ -1,6 +1,5 @@
 //! The types that the store and its owner exchange: options, operations, recovery results and write reports.
 
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Entry, GroupId, HardState, Index, Membership, NodeId, ReplicaId, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -294,19 +293,4 @@ base::codec!(SnapshotRecord { index, term, membership, chunks });
 
 base::codec!(Identity { cluster, node, incarnation, settings });
 
-impl Encode for UncertainTail {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.bool(self.last.is_some());
-        if let Some((term, index)) = self.last {
-            to.u64(term.0);
-            to.u64(index.0);
-        }
-    }
-}
-
-impl Decode for UncertainTail {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let last = if from.bool()? { Some((Term(from.u64()?), Index(from.u64()?))) } else { None };
-        Ok(Self { last })
-    }
-}
+base::codec!(UncertainTail { last });

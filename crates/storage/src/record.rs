@@ -298,7 +298,7 @@ impl Body {
                 record: Box::new(SnapshotRecord::decode(&mut from)?),
             },
             Kind::Settled => Self::Settled,
-            Kind::Mirrors => Self::Mirrors(decode_mirrors(&mut from)?),
+            Kind::Mirrors => Self::Mirrors(from.list()?),
             Kind::Padding | Kind::End => Self::Nothing,
         };
         if !from.is_empty() {
@@ -355,28 +355,12 @@ impl Append {
     }
 }
 
-/// Writes the payload of a Mirrors record.
-pub fn encode_mirrors(mirrors: &[u32], to: &mut Encoder<'_>) {
-    to.u32(mirrors.len() as u32);
-    for mirror in mirrors {
-        to.u32(*mirror);
-    }
-}
-
-fn decode_mirrors(from: &mut Decoder) -> Result<Vec<u32>, DecodeError> {
-    let count = from.u32()? as usize;
-    if count > from.remaining() / 4 {
-        return Err(DecodeError::Short);
-    }
-    (0..count).map(|_| from.u32()).collect()
-}
-
 impl Encode for SegmentStart {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.bytes(&MAGIC);
         to.u32(VERSION);
         to.option(self.previous.as_ref());
-        encode_mirrors(&self.mirrors, to);
+        self.mirrors.encode(to);
     }
 }
 
@@ -388,39 +372,13 @@ impl Decode for SegmentStart {
         if from.u32()? != VERSION {
             return Err(DecodeError::Invalid("the version of the format"));
         }
-        Ok(Self { previous: from.option()?, mirrors: decode_mirrors(from)? })
+        Ok(Self { previous: from.option()?, mirrors: from.list()? })
     }
 }
 
 base::codec!(Seal { segment, offset, batch });
 
-impl Encode for GroupCheckpoint {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        self.replica.encode(to);
-        self.hard_state.encode(to);
-        to.option(self.snapshot.as_ref());
-        to.option(self.uncertain_tail.as_ref());
-        to.bool(self.damaged.is_some());
-        if let Some(why) = &self.damaged {
-            to.str(why);
-        }
-        to.u64(self.last.0.0);
-        to.u64(self.last.1.0);
-    }
-}
-
-impl Decode for GroupCheckpoint {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            replica: ReplicaId::decode(from)?,
-            hard_state: HardState::decode(from)?,
-            snapshot: from.option()?,
-            uncertain_tail: from.option()?,
-            damaged: if from.bool()? { Some(from.string()?) } else { None },
-            last: (Index(from.u64()?), Term(from.u64()?)),
-        })
-    }
-}
+base::codec!(GroupCheckpoint { replica, hard_state, snapshot, uncertain_tail, damaged, last });
 
 #[cfg(test)]
 mod tests {
@@ -498,7 +456,7 @@ mod tests {
                 decode(Kind::Append, &|to| append(number, 1, to)),
                 decode(Kind::Append, &|to| append(1, number, to)),
                 decode(Kind::Segment, &|to| start.encode(to)),
-                decode(Kind::Mirrors, &|to| encode_mirrors(&start.mirrors, to)),
+                decode(Kind::Mirrors, &|to| start.mirrors.encode(to)),
             ];
             assert!(found.iter().all(|body| body.is_ok() == is_sane), "{number}: {found:?}");
         }

@@ -15,7 +15,7 @@ use crate::error::{ReadError, WriteError};
 use crate::index::{Contents, Location};
 use crate::mirror::Mirrors;
 use crate::op::{Op, Options, Report, SnapshotId};
-use crate::record::{Body, HEADER_BYTES, Header, Kind, encode_mirrors};
+use crate::record::{Body, HEADER_BYTES, Header, Kind};
 use crate::snapshot::ChunkTable;
 use crate::unsynced::UnsyncedWrites;
 use base::codec::Encode;
@@ -428,7 +428,7 @@ impl<D: Disk> Store<D> {
         self.make_room(self.mirrors_bound(), false).map_err(must_not_be_full)?;
         self.batch.clear();
         self.batch.control(Kind::Mirrors, GroupId::META, (Index::ZERO, Term(0)), |to| {
-            encode_mirrors(&ids, to);
+            to.list(ids.iter());
         });
         self.commit()
     }

@@ -130,23 +130,13 @@ base::codec!(ReadId { session, sequence });
 
 impl Encode for Participants {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.0.len() as u32);
-        for group in self.iter() {
-            to.u32(group.0);
-        }
+        to.list(self.0.iter());
     }
 }
 
 impl Decode for Participants {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let count = from.u32()? as usize;
-        if count > from.remaining() / 4 {
-            return Err(DecodeError::Short);
-        }
-        let mut groups = Vec::with_capacity(count);
-        for _ in 0..count {
-            groups.push(GroupId(from.u32()?));
-        }
+        let groups: Vec<GroupId> = from.list()?;
         if groups.is_empty() || groups.windows(2).any(|pair| pair[0] >= pair[1]) {
             return Err(DecodeError::Invalid("the shards of a transaction"));
         }

@@ -4,7 +4,7 @@
 use crate::ids::{Participants, ReadId, Timestamp, TxId};
 use crate::locks::Locks;
 use crate::operation::{Decision, Prepare};
-use crate::table::{AbortReason, TxnStatus};
+use crate::table::TxnStatus;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Acknowledgement, Duration, GroupId, SessionId};
 use bytes::Bytes;
@@ -212,85 +212,31 @@ pub enum Rejection {
     NoRoom,
 }
 
-impl Encode for Requester {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Requester::Coordinator(session) => {
-                to.u8(1);
-                session.encode(to);
-            }
-            Requester::Shard(group) => {
-                to.u8(2);
-                to.u32(group.0);
-            }
-        }
-    }
-}
-
-impl Decode for Requester {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            1 => Ok(Requester::Coordinator(SessionId::decode(from)?)),
-            2 => Ok(Requester::Shard(GroupId(from.u32()?))),
-            _ => Err(DecodeError::Invalid("a requester")),
-        }
-    }
-}
+base::enum_codec!(Requester, "a requester", {
+    1 => Coordinator(session),
+    2 => Shard(group),
+});
 
 impl Encode for Request {
     fn encode(&self, to: &mut Encoder<'_>) {
         self.from.encode(to);
         match &self.body {
-            RequestBody::Prepare(prepare) => {
-                to.u8(1);
-                prepare.encode(to);
-            }
-            RequestBody::TryAbort { id, participants, round } => {
-                to.u8(2);
-                id.encode(to);
-                participants.encode(to);
-                to.u64(*round);
-            }
-            RequestBody::Query { id } => {
-                to.u8(3);
-                id.encode(to);
-            }
+            RequestBody::Prepare(prepare) => to.tagged(1, prepare),
+            RequestBody::TryAbort { id, participants, round } => to.tagged(2, (id, participants, round)),
+            RequestBody::Query { id } => to.tagged(3, id),
             RequestBody::Resolve { id, participants, decision, has_results } => {
-                to.u8(4);
-                id.encode(to);
-                participants.encode(to);
-                decision.encode(to);
-                to.bool(*has_results);
+                to.tagged(4, (id, participants, decision, has_results))
             }
-            RequestBody::RaiseWatermark { wanted } => {
-                to.u8(5);
-                to.u64(wanted.0);
+            RequestBody::RaiseWatermark { wanted } => to.tagged(5, wanted),
+            RequestBody::Read { read, locks, query, shards: None } => to.tagged(6, (read, locks, query)),
+            RequestBody::Release { read } => to.tagged(7, read),
+            RequestBody::Renew { id, is_long } => to.tagged(8, (id, is_long)),
+            RequestBody::Read { read, locks, query, shards: Some(shards) } => {
+                to.tagged(9, (read, locks, query, shards))
             }
-            RequestBody::Read { read, locks, query, shards } => {
-                to.u8(if shards.is_some() { 9 } else { 6 });
-                read.encode(to);
-                locks.encode(to);
-                to.bytes(query);
-                shards.iter().for_each(|shards| to.u32(*shards));
-            }
-            RequestBody::Release { read } => {
-                to.u8(7);
-                read.encode(to);
-            }
-            RequestBody::Abandon { read } => {
-                to.u8(10);
-                read.encode(to);
-            }
+            RequestBody::Abandon { read } => to.tagged(10, read),
             RequestBody::Validate { read, token, acknowledgement } => {
-                to.u8(11);
-                read.encode(to);
-                to.u64(*token);
-                to.option(acknowledgement.as_ref());
-            }
-            RequestBody::Renew { id, is_long } => {
-                to.u8(8);
-                id.encode(to);
-                to.bool(*is_long);
+                to.tagged(11, (read, token, acknowledgement))
             }
         }
     }
@@ -334,191 +280,43 @@ impl Decode for Request {
     }
 }
 
-impl Encode for Reply {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.from.0);
-        match &self.body {
-            ReplyBody::Status { id, round, status } => {
-                to.u8(1);
-                id.encode(to);
-                to.u64(*round);
-                status.encode(to);
-            }
-            ReplyBody::Rejected { id, rejection } => {
-                to.u8(2);
-                id.encode(to);
-                rejection.encode(to);
-            }
-            ReplyBody::Resolved { id } => {
-                to.u8(3);
-                id.encode(to);
-            }
-            ReplyBody::Watermark { watermark } => {
-                to.u8(4);
-                to.u64(watermark.0);
-            }
-            ReplyBody::Served { read, hold, result } => {
-                to.u8(5);
-                read.encode(to);
-                to.u64(u64::try_from(hold.as_nanos()).unwrap_or(u64::MAX));
-                to.bytes(result);
-            }
-            ReplyBody::ReadRejected { read, rejection } => {
-                to.u8(6);
-                read.encode(to);
-                rejection.encode(to);
-            }
-            ReplyBody::Deferred { read, hold, token, progress } => {
-                to.u8(7);
-                read.encode(to);
-                to.u64(u64::try_from(hold.as_nanos()).unwrap_or(u64::MAX));
-                to.u64(*token);
-                progress.encode(to);
-            }
-            ReplyBody::Validated { read } => {
-                to.u8(8);
-                read.encode(to);
-            }
-        }
-    }
-}
+base::codec!(Reply { from, body });
+base::enum_codec!(ReplyBody, "a reply about a transaction", {
+    1 => Status { id, round, status },
+    2 => Rejected { id, rejection },
+    3 => Resolved { id },
+    4 => Watermark { watermark },
+    5 => Served { read, hold, result },
+    6 => ReadRejected { read, rejection },
+    7 => Deferred { read, hold, token, progress },
+    8 => Validated { read },
+});
 
-impl Decode for Reply {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let group = GroupId(from.u32()?);
-        let body = match from.u8()? {
-            1 => ReplyBody::Status {
-                id: TxId::decode(from)?,
-                round: from.u64()?,
-                status: TxnStatus::decode(from)?,
-            },
-            2 => ReplyBody::Rejected { id: TxId::decode(from)?, rejection: Rejection::decode(from)? },
-            3 => ReplyBody::Resolved { id: TxId::decode(from)? },
-            4 => ReplyBody::Watermark { watermark: Timestamp(from.u64()?) },
-            5 => ReplyBody::Served {
-                read: ReadId::decode(from)?,
-                hold: Duration::from_nanos(from.u64()?),
-                result: from.bytes()?,
-            },
-            6 => ReplyBody::ReadRejected { read: ReadId::decode(from)?, rejection: Rejection::decode(from)? },
-            7 => ReplyBody::Deferred {
-                read: ReadId::decode(from)?,
-                hold: Duration::from_nanos(from.u64()?),
-                token: from.u64()?,
-                progress: Progress::decode(from)?,
-            },
-            8 => ReplyBody::Validated { read: ReadId::decode(from)? },
-            _ => return Err(DecodeError::Invalid("a reply about a transaction")),
-        };
-        Ok(Self { from: group, body })
-    }
-}
+base::enum_codec!(TxnStatus, "a transaction status", {
+    1 => Unknown,
+    2 => Waiting,
+    3 => Absent(watermark),
+    4 => Aborted(reason),
+    5 => Prepared(result),
+    6 => Committed(result),
+    7 => Forgotten(watermark),
+});
 
-impl Encode for TxnStatus {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            TxnStatus::Unknown => to.u8(1),
-            TxnStatus::Waiting => to.u8(2),
-            TxnStatus::Absent(watermark) => {
-                to.u8(3);
-                to.u64(watermark.0);
-            }
-            TxnStatus::Aborted(reason) => {
-                to.u8(4);
-                reason.encode(to);
-            }
-            TxnStatus::Prepared(result) => {
-                to.u8(5);
-                to.bytes(result);
-            }
-            TxnStatus::Committed(result) => {
-                to.u8(6);
-                to.option(result.as_ref());
-            }
-            TxnStatus::Forgotten(watermark) => {
-                to.u8(7);
-                to.u64(watermark.0);
-            }
-        }
-    }
-}
+base::enum_codec!(Progress, "a query's progress", {
+    1 => Pending,
+    2 => Done(result),
+    3 => Failed(error),
+});
 
-impl Decode for TxnStatus {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => TxnStatus::Unknown,
-            2 => TxnStatus::Waiting,
-            3 => TxnStatus::Absent(Timestamp(from.u64()?)),
-            4 => TxnStatus::Aborted(AbortReason::decode(from)?),
-            5 => TxnStatus::Prepared(from.bytes()?),
-            6 => TxnStatus::Committed(from.option()?),
-            7 => TxnStatus::Forgotten(Timestamp(from.u64()?)),
-            _ => return Err(DecodeError::Invalid("a transaction status")),
-        })
-    }
-}
-
-impl Encode for Progress {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Progress::Pending => to.u8(1),
-            Progress::Done(result) => {
-                to.u8(2);
-                to.bytes(result);
-            }
-            Progress::Failed(error) => {
-                to.u8(3);
-                to.bytes(error);
-            }
-        }
-    }
-}
-
-impl Decode for Progress {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Progress::Pending,
-            2 => Progress::Done(from.bytes()?),
-            3 => Progress::Failed(from.bytes()?),
-            _ => return Err(DecodeError::Invalid("a query's progress")),
-        })
-    }
-}
-
-impl Encode for Rejection {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Rejection::Older(than) => {
-                to.u8(1);
-                to.u64(than.0);
-            }
-            Rejection::LockTimeout => to.u8(2),
-            Rejection::Busy => to.u8(3),
-            Rejection::BadTimestamp => to.u8(4),
-            Rejection::NoWindow => to.u8(5),
-            Rejection::Frozen(locks) => {
-                to.u8(6);
-                locks.encode(to);
-            }
-            Rejection::NoRoom => to.u8(7),
-        }
-    }
-}
-
-impl Decode for Rejection {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Rejection::Older(Timestamp(from.u64()?)),
-            2 => Rejection::LockTimeout,
-            3 => Rejection::Busy,
-            4 => Rejection::BadTimestamp,
-            5 => Rejection::NoWindow,
-            6 => Rejection::Frozen(Locks::decode(from)?),
-            7 => Rejection::NoRoom,
-            _ => return Err(DecodeError::Invalid("a rejection reason")),
-        })
-    }
-}
+base::enum_codec!(Rejection, "a rejection reason", {
+    1 => Older(than),
+    2 => LockTimeout,
+    3 => Busy,
+    4 => BadTimestamp,
+    5 => NoWindow,
+    6 => Frozen(locks),
+    7 => NoRoom,
+});
 
 #[cfg(test)]
 mod tests;

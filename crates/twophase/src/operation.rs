@@ -90,58 +90,17 @@ pub enum Decision {
     Abort,
 }
 
-impl Encode for Operation {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Operation::Prepare(prepare) => {
-                to.u8(1);
-                prepare.encode(to);
-            }
-            Operation::TryAbort { id, participants } => {
-                to.u8(2);
-                id.encode(to);
-                participants.encode(to);
-            }
-            Operation::Resolve { id, participants, decision, has_results } => {
-                to.u8(3);
-                id.encode(to);
-                participants.encode(to);
-                decision.encode(to);
-                to.bool(*has_results);
-            }
-            Operation::AdvanceWatermarks { low_watermark, gc_watermark } => {
-                to.u8(4);
-                to.u64(low_watermark.0);
-                to.u64(gc_watermark.0);
-            }
-        }
-    }
-}
+base::enum_codec!(Operation, "an operation of a transaction", {
+    1 => Prepare(prepare),
+    2 => TryAbort { id, participants },
+    3 => Resolve { id, participants, decision, has_results },
+    4 => AdvanceWatermarks { low_watermark, gc_watermark },
+});
 
 impl Operation {
     /// Whether an encoded operation is a Prepare.
     pub fn is_prepare(encoded: &[u8]) -> bool {
         encoded.first() == Some(&1)
-    }
-}
-
-impl Decode for Operation {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Operation::Prepare(Prepare::decode(from)?),
-            2 => Operation::TryAbort { id: TxId::decode(from)?, participants: Participants::decode(from)? },
-            3 => Operation::Resolve {
-                id: TxId::decode(from)?,
-                participants: Participants::decode(from)?,
-                decision: Decision::decode(from)?,
-                has_results: from.bool()?,
-            },
-            4 => Operation::AdvanceWatermarks {
-                low_watermark: Timestamp(from.u64()?),
-                gc_watermark: Timestamp(from.u64()?),
-            },
-            _ => return Err(DecodeError::Invalid("an operation of a transaction")),
-        })
     }
 }
 

@@ -110,42 +110,21 @@ impl Encode for Rule {
             Rule::Off => to.u8(2),
             Rule::AnyPassword => to.u8(3),
             Rule::ResetPasswords => to.u8(4),
-            Rule::Sanitize(sanitizes) => {
-                to.u8(5);
-                to.bool(*sanitizes);
-            }
-            Rule::AddPassword(digest) => {
-                to.u8(6);
-                digest.encode(to);
-            }
-            Rule::RemovePassword(digest) => {
-                to.u8(7);
-                digest.encode(to);
-            }
-            Rule::AddSelector(selector) => {
-                to.u8(8);
-                selector.encode(to);
-            }
+            Rule::Sanitize(sanitizes) => to.tagged(5, sanitizes),
+            Rule::AddPassword(digest) => to.tagged(6, digest),
+            Rule::RemovePassword(digest) => to.tagged(7, digest),
+            Rule::AddSelector(selector) => to.tagged(8, selector),
             Rule::ClearSelectors => to.u8(9),
             Rule::Reset => to.u8(10),
             Rule::Root(SelectorRule::AllCommands) => to.u8(11),
             Rule::Root(SelectorRule::NoCommands) => to.u8(12),
-            Rule::Root(SelectorRule::Command(rule)) => {
-                to.u8(13);
-                rule.encode(to);
-            }
+            Rule::Root(SelectorRule::Command(rule)) => to.tagged(13, rule),
             Rule::Root(SelectorRule::AllKeys) => to.u8(14),
             Rule::Root(SelectorRule::ResetKeys) => to.u8(15),
-            Rule::Root(SelectorRule::Keys(keys)) => {
-                to.u8(16);
-                keys.encode(to);
-            }
+            Rule::Root(SelectorRule::Keys(keys)) => to.tagged(16, keys),
             Rule::Root(SelectorRule::AllChannels) => to.u8(17),
             Rule::Root(SelectorRule::ResetChannels) => to.u8(18),
-            Rule::Root(SelectorRule::Channels(pattern)) => {
-                to.u8(19);
-                to.bytes(pattern);
-            }
+            Rule::Root(SelectorRule::Channels(pattern)) => to.tagged(19, pattern),
         }
     }
 }

@@ -5,52 +5,26 @@ use super::{
     Location, SeriesProgress, StoppedBackup,
 };
 use crate::jobs::Job;
-use crate::state::codec::{decode_map, encode_map};
+use crate::state::codec::decode_map;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, Index, NodeId, Term, UnixMillis};
-use std::collections::BTreeMap;
+use base::{DatabaseIndex, UnixMillis};
 
 impl Encode for BackupChange {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            Self::Start(plan, at) => {
-                to.u8(1);
-                plan.encode(to);
-                to.u64(at.0);
-            }
+            Self::Start(plan, at) => to.tagged(1, (plan, at)),
             Self::Stop => to.u8(2),
             Self::Report(plan, progress) if !progress.coverage.is_empty() => {
-                to.u8(9);
-                to.u64(*plan);
-                progress.encode(to);
-                progress.findings.encode(to);
-                progress.coverage.encode(to);
+                to.tagged(9, (plan, progress, &progress.findings, &progress.coverage))
             }
-            Self::Report(plan, progress) => {
-                let findings = Some(&progress.findings).filter(|findings| !findings.is_empty());
-                to.u8(if findings.is_some() { 7 } else { 3 });
-                to.u64(*plan);
-                progress.encode(to);
-                findings.iter().for_each(|findings| findings.encode(to));
+            Self::Report(plan, progress) if !progress.findings.is_empty() => {
+                to.tagged(7, (plan, progress, &progress.findings))
             }
-            Self::RestoreNote(note) => {
-                to.u8(4);
-                to.option(note.as_ref());
-            }
-            Self::RestoreJob(database, job) => {
-                to.u8(5);
-                to.u32(database.0);
-                job.encode(to);
-            }
-            Self::RestoreAccess(settings, users) => {
-                to.u8(6);
-                encode_table(to, settings);
-                encode_table(to, users);
-            }
-            Self::FailJobs(database) => {
-                to.u8(8);
-                to.u32(database.0);
-            }
+            Self::Report(plan, progress) => to.tagged(3, (plan, progress)),
+            Self::RestoreNote(note) => to.tagged(4, note),
+            Self::RestoreJob(database, job) => to.tagged(5, (database, job)),
+            Self::RestoreAccess(settings, users) => to.tagged(6, (settings, users)),
+            Self::FailJobs(database) => to.tagged(8, database),
         }
     }
 }
@@ -63,7 +37,7 @@ impl Decode for BackupChange {
             3 => Self::Report(from.u64()?, Box::new(BackupProgress::decode(from)?)),
             4 => Self::RestoreNote(from.option()?),
             5 => Self::RestoreJob(DatabaseIndex(from.u32()?), Box::new(Job::decode(from)?)),
-            6 => Self::RestoreAccess(decode_table(from)?, decode_table(from)?),
+            6 => Self::RestoreAccess(decode_map(from)?, decode_map(from)?),
             7 => {
                 let (plan, progress) = (from.u64()?, BackupProgress::decode(from)?);
                 let findings = Findings::decode(from)?;
@@ -89,13 +63,13 @@ impl Decode for BackupChange {
 impl Encode for Location {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.str(&self.url);
-        encode_table(to, &self.options);
+        self.options.encode(to);
     }
 }
 
 impl Decode for Location {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self { url: from.string()?, options: decode_table(from)? })
+        Ok(Self { url: from.string()?, options: decode_map(from)? })
     }
 }
 
@@ -105,59 +79,10 @@ base::codec!(ContinuousBackup { plan, started_at, progress });
 
 base::codec!(StoppedBackup { plan, is_by_recovery });
 
-impl Encode for Findings {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.bool(self.loss.is_some());
-        if let Some((at, cause)) = &self.loss {
-            to.u64(at.0);
-            to.str(cause);
-        }
-        to.option(self.retention.as_ref());
-        to.list(self.problems.iter());
-    }
-}
+base::codec!(Findings { loss, retention, problems });
 
-impl Decode for Findings {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let loss = if from.bool()? { Some((UnixMillis(from.u64()?), from.string()?)) } else { None };
-        Ok(Self { loss, retention: from.option()?, problems: from.list()? })
-    }
-}
-
-impl Encode for Coverage {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.bool(self.source.is_some());
-        if let Some(AvailableSource { node, term, shipped, has_base }) = self.source {
-            node.encode(to);
-            to.u64(term.0);
-            to.u64(shipped.0);
-            to.bool(has_base);
-        }
-        to.option(self.available_at.map(|at| at.0).as_ref());
-        to.u32(self.local.len() as u32);
-        for (database, node) in &self.local {
-            to.u64(database.0);
-            node.encode(to);
-        }
-    }
-}
-
-impl Decode for Coverage {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let source = match from.bool()? {
-            true => Some(AvailableSource {
-                node: NodeId::decode(from)?,
-                term: Term(from.u64()?),
-                shipped: Index(from.u64()?),
-                has_base: from.bool()?,
-            }),
-            false => None,
-        };
-        let available_at = from.option()?.map(UnixMillis);
-        let local = (0..from.u32()?).map(|_| Ok((DatabaseId(from.u64()?), NodeId::decode(from)?)));
-        Ok(Self { source, available_at, local: local.collect::<Result<_, DecodeError>>()? })
-    }
-}
+base::codec!(Coverage { source, available_at, local });
+base::codec!(AvailableSource { node, term, shipped, has_base });
 
 /// Omits the findings and the coverage, which follow the progress in the formats that have them.
 impl Encode for BackupProgress {
@@ -192,14 +117,3 @@ base::codec!(SeriesProgress {
     full_bytes,
     log_bytes
 });
-
-fn encode_table<K: Encode, V: Encode>(to: &mut Encoder<'_>, table: &BTreeMap<K, V>) {
-    encode_map(to, table, |to, key, value| {
-        key.encode(to);
-        value.encode(to);
-    });
-}
-
-fn decode_table<K: Decode + Ord, V: Decode>(from: &mut Decoder) -> Result<BTreeMap<K, V>, DecodeError> {
-    decode_map(from, |from| Ok((K::decode(from)?, V::decode(from)?)))
-}

@@ -3,8 +3,8 @@
 use super::{Control, Counts, Job, JobChange, JobDefinition, JobSpec, KeyFailure, Phase, Report, Verdict};
 use crate::state::scripts::LibraryRecord;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::database::{Kind, ScanPosition};
-use base::{DatabaseId, GroupId, JobId, NodeId};
+use base::database::Kind;
+use base::{DatabaseId, JobId, NodeId};
 use bytes::Bytes;
 use script::Flags;
 use std::sync::Arc;
@@ -69,16 +69,8 @@ impl Encode for Job {
         to.u64(self.rate);
         to.u8(PHASES.iter().position(|phase| *phase == self.phase).expect("all are listed") as u8);
         to.u64(self.epoch);
-        to.u32(self.reports.len() as u32);
-        for (group, report) in &self.reports {
-            to.u32(group.0);
-            report.encode(to);
-        }
-        to.u32(self.skips.len() as u32);
-        for (group, position) in &self.skips {
-            to.u32(group.0);
-            position.encode(to);
-        }
+        self.reports.encode(to);
+        self.skips.encode(to);
         to.u64(self.skips_granted);
         to.list(self.skipped.iter());
         to.option(self.failed_key.as_ref());
@@ -101,8 +93,8 @@ impl Decode for Job {
             rate: from.u64()?,
             phase: *PHASES.get(usize::from(from.u8()?)).ok_or(DecodeError::Invalid("a job's phase"))?,
             epoch: from.u64()?,
-            reports: (0..from.u32()?).map(|_| of_group(from)).collect::<Result<_, _>>()?,
-            skips: (0..from.u32()?).map(|_| of_group(from)).collect::<Result<_, _>>()?,
+            reports: Decode::decode(from)?,
+            skips: Decode::decode(from)?,
             skips_granted: from.u64()?,
             skipped: from.list()?,
             failed_key: from.option()?,
@@ -153,7 +145,7 @@ impl Encode for KeyFailure {
 
 impl Decode for KeyFailure {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (group, position) = of_group::<ScanPosition>(from)?;
+        let (group, position) = Decode::decode(from)?;
         Ok(Self { group, position, key: copied(from.bytes()?), error: from.string()? })
     }
 }
@@ -161,39 +153,15 @@ impl Decode for KeyFailure {
 impl Encode for JobChange {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            JobChange::Start { name, spec, gateway, library } => {
-                to.u8(if library.is_some() { 5 } else { 1 });
-                to.str(name);
-                spec.encode(to);
-                gateway.encode(to);
-                library.iter().for_each(|library| library.encode(to));
+            JobChange::Start { name, spec, gateway, library: None } => to.tagged(1, (name, spec, gateway)),
+            JobChange::Control(job, control) => to.tagged(2, (job, control)),
+            JobChange::Reports(reports) => to.tagged(3, reports),
+            JobChange::Verdict { job, epoch, verdict } => to.tagged(4, (job, epoch, verdict)),
+            JobChange::Start { name, spec, gateway, library: Some(library) } => {
+                to.tagged(5, (name, spec, gateway, library))
             }
             JobChange::LoadAndStart { name, spec, gateway, library } => {
-                to.u8(6);
-                to.str(name);
-                spec.encode(to);
-                gateway.encode(to);
-                library.encode(to);
-            }
-            JobChange::Control(job, control) => {
-                to.u8(2);
-                to.u64(job.0);
-                control.encode(to);
-            }
-            JobChange::Reports(reports) => {
-                to.u8(3);
-                to.u32(reports.len() as u32);
-                for (job, group, report) in reports {
-                    to.u64(job.0);
-                    to.u32(group.0);
-                    report.encode(to);
-                }
-            }
-            JobChange::Verdict { job, epoch, verdict } => {
-                to.u8(4);
-                to.u64(job.0);
-                to.u64(*epoch);
-                verdict.encode(to);
+                to.tagged(6, (name, spec, gateway, library))
             }
         }
     }
@@ -209,11 +177,7 @@ impl Decode for JobChange {
                 library: (kind == 5).then(|| LibraryRecord::decode(from)).transpose()?.map(Box::new),
             },
             2 => JobChange::Control(JobId(from.u64()?), Control::decode(from)?),
-            3 => {
-                let reports = (0..from.u32()?)
-                    .map(|_| Ok((JobId(from.u64()?), GroupId(from.u32()?), Report::decode(from)?)));
-                JobChange::Reports(reports.collect::<Result<_, DecodeError>>()?)
-            }
+            3 => JobChange::Reports(from.list()?),
             4 => JobChange::Verdict {
                 job: JobId(from.u64()?),
                 epoch: from.u64()?,
@@ -230,53 +194,21 @@ impl Decode for JobChange {
     }
 }
 
-impl Encode for Control {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Control::Pause => to.u8(1),
-            Control::Resume => to.u8(2),
-            Control::Cancel => to.u8(3),
-            Control::Delete => to.u8(4),
-            Control::Rate(rate) => {
-                to.u8(5);
-                to.u64(*rate);
-            }
-        }
-    }
-}
-
-impl Decode for Control {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Control::Pause,
-            2 => Control::Resume,
-            3 => Control::Cancel,
-            4 => Control::Delete,
-            5 => Control::Rate(from.u64()?),
-            _ => return Err(DecodeError::Invalid("a command about a job")),
-        })
-    }
-}
+base::enum_codec!(Control, "a command about a job", {
+    1 => Pause,
+    2 => Resume,
+    3 => Cancel,
+    4 => Delete,
+    5 => Rate(rate),
+});
 
 impl Encode for Verdict {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            Verdict::KeyFailed(failure) => {
-                to.u8(1);
-                failure.encode(to);
-            }
-            Verdict::Pause(error) => {
-                to.u8(2);
-                to.str(error);
-            }
-            Verdict::Fail(error) => {
-                to.u8(3);
-                to.str(error);
-            }
-            Verdict::Done(result) => {
-                to.u8(4);
-                to.bytes(result);
-            }
+            Verdict::KeyFailed(failure) => to.tagged(1, failure),
+            Verdict::Pause(error) => to.tagged(2, error),
+            Verdict::Fail(error) => to.tagged(3, error),
+            Verdict::Done(result) => to.tagged(4, result),
         }
     }
 }
@@ -291,10 +223,6 @@ impl Decode for Verdict {
             _ => return Err(DecodeError::Invalid("a verdict on a job")),
         })
     }
-}
-
-fn of_group<T: Decode>(from: &mut Decoder) -> Result<(GroupId, T), DecodeError> {
-    Ok((GroupId(from.u32()?), T::decode(from)?))
 }
 
 /// Copies decoded bytes. A slice would keep its whole log entry or snapshot chunk alive.

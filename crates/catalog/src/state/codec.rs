@@ -4,7 +4,6 @@
 //! invariant is rejected as corrupt.
 
 use super::{Catalog, Member, MemberState, initial_users, setting};
-use crate::acl::User;
 use crate::acl::password::PasswordDigest;
 use crate::backup::{ContinuousBackup, Coverage, Findings};
 use crate::member::Addresses;
@@ -17,7 +16,7 @@ use crate::state::scripts::ScriptStore;
 use crate::state::swaps::Swaps;
 use crate::state::topology::Topology;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
+use base::{DatabaseId, DatabaseIndex, NodeId};
 use routing::SlotMap;
 use std::collections::BTreeMap;
 
@@ -72,36 +71,20 @@ impl Encode for Catalog {
             (false, _) => WITHOUT_BACKUP,
         };
         to.u8(format);
-        encode_u128(to, self.cluster);
+        self.cluster.encode(to);
         to.u64(self.hash_key[0]);
         to.u64(self.hash_key[1]);
         self.slots.encode(to);
         to.u64(self.epoch);
-        encode_map(to, &self.nodes, |to, id, member| {
-            to.u32(id.0);
-            member.encode(to);
-        });
+        self.nodes.encode(to);
         to.u32(self.next_node);
         to.u32(self.next_generation);
-        encode_map(to, &self.placement, |to, group, placement| {
-            to.u32(group.0);
-            to.list(placement.replicas.iter());
-            to.list(placement.learners.iter());
-        });
-        encode_map(to, &self.databases, |to, index, record| {
-            to.u32(index.0);
-            record.encode(to);
-        });
+        self.placement.encode(to);
+        self.databases.encode(to);
         to.u64(self.next_database);
-        encode_map(to, &self.settings, |to, key, value| {
-            to.str(key);
-            to.str(value);
-        });
+        self.settings.encode(to);
         to.u32(self.version);
-        encode_map(to, &self.users, |to, name, user| {
-            to.bytes(name);
-            user.encode(to);
-        });
+        self.users.encode(to);
         to.u64(self.users_epoch);
         self.scripts.encode(to);
         if format == WITHOUT_TOPOLOGY {
@@ -116,16 +99,10 @@ impl Encode for Catalog {
             to.option(self.backup.as_deref());
             findings.iter().for_each(|findings| findings.encode(to));
             to.option(self.stopped_backup.as_deref());
-            encode_map(to, &self.drains, |to, node, incarnation| {
-                node.encode(to);
-                to.u64(*incarnation);
-            });
+            self.drains.encode(to);
         }
         if format > WITHOUT_OPTIONS {
-            encode_map(to, &options, |to, index, options| {
-                to.u32(index.0);
-                options.encode(to);
-            });
+            options.encode(to);
             coverage.iter().for_each(|coverage| coverage.encode(to));
             to.bool(self.splits.is_some());
         }
@@ -147,22 +124,17 @@ impl Decode for Catalog {
             return Err(DecodeError::Invalid("the version of meta's state"));
         }
         let mut catalog = Self {
-            cluster: decode_u128(from)?,
+            cluster: u128::decode(from)?,
             hash_key: [from.u64()?, from.u64()?],
             slots: SlotMap::decode(from)?,
             epoch: from.u64()?,
-            nodes: decode_map(from, |from| Ok((NodeId(from.u32()?), Member::decode(from)?)))?,
+            nodes: decode_map(from)?,
             next_node: from.u32()?,
             next_generation: from.u32()?,
-            placement: decode_map(from, |from| {
-                let group = GroupId(from.u32()?);
-                Ok((group, Placement { replicas: from.list()?, learners: from.list()? }))
-            })?,
-            databases: decode_map(from, |from| {
-                Ok((DatabaseIndex(from.u32()?), DatabaseRecord::decode(from)?))
-            })?,
+            placement: decode_map(from)?,
+            databases: decode_map(from)?,
             next_database: from.u64()?,
-            settings: decode_map(from, |from| Ok((from.string()?, from.string()?)))?,
+            settings: decode_map(from)?,
             version: from.u32()?,
             users: initial_users(),
             users_epoch: 0,
@@ -177,7 +149,7 @@ impl Decode for Catalog {
             swaps: Swaps::default(),
         };
         if format > WITHOUT_USERS {
-            catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
+            catalog.users = decode_map(from)?;
             catalog.users_epoch = from.u64()?;
         } else if let Some(password) = catalog.settings.remove(setting::REQUIREPASS) {
             catalog.set_password(PasswordDigest::parse(&password));
@@ -199,12 +171,10 @@ impl Decode for Catalog {
                 backup.progress.findings = Findings::decode(from)?;
             }
             catalog.stopped_backup = from.option()?.map(Box::new);
-            catalog.drains = decode_map(from, |from| Ok((NodeId::decode(from)?, from.u64()?)))?;
+            catalog.drains = decode_map(from)?;
         }
         if format > WITHOUT_OPTIONS {
-            let options =
-                decode_map(from, |from| Ok((DatabaseIndex(from.u32()?), DatabaseOptions::decode(from)?)))?;
-            for (index, options) in options {
+            for (index, options) in decode_map::<DatabaseIndex, DatabaseOptions>(from)? {
                 catalog
                     .databases
                     .get_mut(&index)
@@ -231,7 +201,7 @@ impl Decode for Catalog {
 impl Encode for Member {
     fn encode(&self, to: &mut Encoder<'_>) {
         self.addresses.encode(to);
-        encode_u128(to, self.nonce);
+        self.nonce.encode(to);
         to.u8(match (self.state, self.host) {
             (MemberState::Active, None) => 1,
             (MemberState::Removed, None) => 2,
@@ -244,7 +214,7 @@ impl Encode for Member {
 
 impl Decode for Member {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (addresses, nonce) = (Addresses::decode(from)?, decode_u128(from)?);
+        let (addresses, nonce) = (Addresses::decode(from)?, u128::decode(from)?);
         let (state, host) = match from.u8()? {
             1 => (MemberState::Active, None),
             2 => (MemberState::Removed, None),
@@ -260,14 +230,8 @@ impl Encode for DatabaseRecord {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.id.0);
         self.mode.encode(to);
-        encode_name(to, self.name.as_deref());
-        match &self.state {
-            DatabaseState::Open => to.u8(1),
-            DatabaseState::Closing(closing) => {
-                to.u8(3);
-                closing.encode(to);
-            }
-        }
+        self.name.encode(to);
+        self.state.encode(to);
     }
 }
 
@@ -276,49 +240,23 @@ impl Decode for DatabaseRecord {
         Ok(Self {
             id: DatabaseId(from.u64()?),
             mode: Mode::decode(from)?,
-            name: decode_name(from)?,
-            state: match from.u8()? {
-                1 => DatabaseState::Open,
-                3 => DatabaseState::Closing(Closing::decode(from)?),
-                _ => return Err(DecodeError::Invalid("the state of a database")),
-            },
+            name: from.option()?,
+            state: DatabaseState::decode(from)?,
             options: DatabaseOptions::default(),
         })
     }
 }
 
-impl Encode for Mode {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Mode::Consistent => to.u8(1),
-            Mode::Available => to.u8(2),
-            Mode::Local(node) => {
-                to.u8(4);
-                to.u32(node.0);
-            }
-        }
-    }
-}
-
-impl Decode for Mode {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Mode::Consistent,
-            2 => Mode::Available,
-            4 => Mode::Local(NodeId(from.u32()?)),
-            _ => return Err(DecodeError::Invalid("a mode")),
-        })
-    }
-}
+base::enum_codec!(Mode, "a mode", {
+    1 => Consistent,
+    2 => Available,
+    4 => Local(node),
+});
 
 impl Encode for Closing {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.number);
-        to.bool(self.next.is_some());
-        if let Some(next) = &self.next {
-            next.mode.encode(to);
-            encode_name(to, next.name.as_deref());
-        }
+        self.next.encode(to);
         to.bool(self.force);
         to.bool(self.reopens);
         to.list(self.acked.iter());
@@ -327,11 +265,7 @@ impl Encode for Closing {
 
 impl Decode for Closing {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let number = from.u64()?;
-        let next = match from.bool()? {
-            true => Some(Successor { mode: Mode::decode(from)?, name: decode_name(from)? }),
-            false => None,
-        };
+        let (number, next) = (from.u64()?, from.option()?);
         let (force, reopens) = (from.bool()?, from.bool()?);
         let acked: Vec<Holder> = from.list()?;
         if !acked.is_sorted_by(|a, b| a < b) {
@@ -341,63 +275,25 @@ impl Decode for Closing {
     }
 }
 
-impl Encode for Holder {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        let (kind, number) = match self {
-            Holder::Shard(group) => (1, group.0),
-            Holder::Node(node) => (2, node.0),
-        };
-        to.u8(kind);
-        to.u32(number);
-    }
-}
+base::enum_codec!(Holder, "a database holder's kind", {
+    1 => Shard(group),
+    2 => Node(node),
+});
+base::codec!(Successor { mode, name }, Placement { replicas, learners });
+base::enum_codec!(DatabaseState, "the state of a database", {
+    1 => Open,
+    3 => Closing(closing),
+});
 
-impl Decode for Holder {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Holder::Shard(GroupId(from.u32()?)),
-            2 => Holder::Node(NodeId(from.u32()?)),
-            _ => return Err(DecodeError::Invalid("a database holder's kind")),
-        })
-    }
-}
-
-fn encode_name(to: &mut Encoder<'_>, name: Option<&str>) {
-    to.bool(name.is_some());
-    if let Some(name) = name {
-        to.str(name);
-    }
-}
-
-fn decode_name(from: &mut Decoder) -> Result<Option<String>, DecodeError> {
-    Ok(if from.bool()? { Some(from.string()?) } else { None })
-}
-
-/// Sixteen bytes, little-endian.
-pub(crate) fn encode_u128(to: &mut Encoder<'_>, value: u128) {
-    to.u64(value as u64);
-    to.u64((value >> 64) as u64);
-}
-
-/// Decodes a number that [`encode_u128`] wrote.
-pub(crate) fn decode_u128(from: &mut Decoder) -> Result<u128, DecodeError> {
-    let (low, high) = (from.u64()?, from.u64()?);
-    Ok(u128::from(high) << 64 | u128::from(low))
-}
-
-pub(crate) fn encode_map<K, V>(
-    to: &mut Encoder<'_>,
-    map: &BTreeMap<K, V>,
-    each: impl Fn(&mut Encoder<'_>, &K, &V),
-) {
-    to.u32(u32::try_from(map.len()).expect("meta has far fewer than 4 Gi records of a kind"));
-    for (key, value) in map {
-        each(to, key, value);
-    }
+/// Decodes a map whose keys must be in ascending order.
+pub(crate) fn decode_map<K: Decode + Ord, V: Decode>(
+    from: &mut Decoder,
+) -> Result<BTreeMap<K, V>, DecodeError> {
+    decode_map_with(from, Decode::decode)
 }
 
 /// Decodes a map. Its keys must be strictly ascending, so that the encoding is canonical.
-pub(crate) fn decode_map<K: Ord, V>(
+pub(crate) fn decode_map_with<K: Ord, V>(
     from: &mut Decoder,
     each: impl Fn(&mut Decoder) -> Result<(K, V), DecodeError>,
 ) -> Result<BTreeMap<K, V>, DecodeError> {

@@ -2,7 +2,7 @@
 //! the gateway has checked. The catalog never parses them, so its state doesn't depend on a release's parser.
 
 use super::Catalog;
-use super::codec::{decode_map, encode_map};
+use super::codec::decode_map_with;
 use crate::command::CatalogOutcome;
 use crate::rejection::Rejection;
 use base::DatabaseId;
@@ -173,37 +173,29 @@ fn owned(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-fn encode_key(to: &mut Encoder<'_>, database: DatabaseId, name: &[u8]) {
-    to.u64(database.0);
-    to.bytes(name);
-}
-
 fn decode_key(from: &mut Decoder) -> Result<(DatabaseId, Bytes), DecodeError> {
     Ok((DatabaseId(from.u64()?), owned(&from.bytes()?)))
 }
 
 impl Encode for IndexTable {
     fn encode(&self, to: &mut Encoder<'_>) {
-        encode_map(to, &self.records, |to, (database, name), record| {
-            encode_key(to, *database, name);
-            to.u64(record.id);
+        to.u32(self.records.len() as u32);
+        for (key, record) in &self.records {
+            (key, record.id).encode(to);
             to.list(record.arguments.iter());
-        });
-        encode_map(to, &self.aliases, |to, (database, alias), name| {
-            encode_key(to, *database, alias);
-            to.bytes(name);
-        });
+        }
+        self.aliases.encode(to);
         to.u64(self.last_id);
     }
 }
 
 impl Decode for IndexTable {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let records = decode_map(from, |from| {
+        let records = decode_map_with(from, |from| {
             let (key, id, arguments) = (decode_key(from)?, from.u64()?, from.list::<Bytes>()?);
             Ok((key, IndexRecord { id, arguments: arguments.iter().map(|it| owned(it)).collect() }))
         })?;
-        let aliases = decode_map(from, |from| Ok((decode_key(from)?, owned(&from.bytes()?))))?;
+        let aliases = decode_map_with(from, |from| Ok((decode_key(from)?, owned(&from.bytes()?))))?;
         let table = Self { records, aliases, last_id: from.u64()? };
         let is_valid =
             (1..u64::MAX / 2).contains(&table.last_id) && table.all().all(|(.., it)| it.id <= table.last_id);
@@ -211,54 +203,14 @@ impl Decode for IndexTable {
     }
 }
 
-impl Encode for IndexChange {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            IndexChange::Create(database, name, arguments) => {
-                to.u8(1);
-                encode_key(to, *database, name);
-                to.list(arguments.iter());
-            }
-            IndexChange::Alter(id, arguments) => {
-                to.u8(2);
-                to.u64(*id);
-                to.list(arguments.iter());
-            }
-            IndexChange::Drop(id) => {
-                to.u8(3);
-                to.u64(*id);
-            }
-            IndexChange::Clear(databases) => {
-                to.u8(4);
-                to.list(databases.iter());
-            }
-            IndexChange::SetAlias(id, alias, may_exist) => {
-                to.u8(5);
-                to.u64(*id);
-                to.bytes(alias);
-                to.bool(*may_exist);
-            }
-            IndexChange::DeleteAlias(database, alias) => {
-                to.u8(6);
-                encode_key(to, *database, alias);
-            }
-        }
-    }
-}
-
-impl Decode for IndexChange {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => IndexChange::Create(DatabaseId(from.u64()?), from.bytes()?, from.list()?),
-            2 => IndexChange::Alter(from.u64()?, from.list()?),
-            3 => IndexChange::Drop(from.u64()?),
-            4 => IndexChange::Clear(from.list()?),
-            5 => IndexChange::SetAlias(from.u64()?, from.bytes()?, from.bool()?),
-            6 => IndexChange::DeleteAlias(DatabaseId(from.u64()?), from.bytes()?),
-            _ => return Err(DecodeError::Invalid("a change of indexes")),
-        })
-    }
-}
+base::enum_codec!(IndexChange, "a change of indexes", {
+    1 => Create(database, name, arguments),
+    2 => Alter(id, arguments),
+    3 => Drop(id),
+    4 => Clear(databases),
+    5 => SetAlias(id, alias, may_exist),
+    6 => DeleteAlias(database, alias),
+});
 
 #[cfg(test)]
 mod tests;

@@ -213,26 +213,11 @@ fn owned(bytes: Bytes) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }
 
-impl Encode for RestorePolicy {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(match self {
-            RestorePolicy::Add => 1,
-            RestorePolicy::Replace => 2,
-            RestorePolicy::Flush => 3,
-        });
-    }
-}
-
-impl Decode for RestorePolicy {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            1 => Ok(RestorePolicy::Add),
-            2 => Ok(RestorePolicy::Replace),
-            3 => Ok(RestorePolicy::Flush),
-            _ => Err(DecodeError::Invalid("a library restore policy")),
-        }
-    }
-}
+base::enum_codec!(RestorePolicy, "a library restore policy", {
+    1 => Add,
+    2 => Replace,
+    3 => Flush,
+});
 
 impl Encode for ScriptStore {
     fn encode(&self, to: &mut Encoder<'_>) {
@@ -240,11 +225,7 @@ impl Encode for ScriptStore {
         self.libraries.values().for_each(|library| library.encode(to));
         let mut scripts: Vec<&(u64, Bytes)> = self.scripts.values().collect();
         scripts.sort_by_key(|(order, _)| *order);
-        to.u32(scripts.len() as u32);
-        for (order, text) in scripts {
-            to.u64(*order);
-            to.bytes(text);
-        }
+        scripts.encode(to);
         to.u64(self.next);
         to.u64(self.flushes);
     }

@@ -4,7 +4,7 @@
 //! the split is finished, which is after the new shard has committed an entry.
 
 use super::Catalog;
-use super::codec::{decode_map, encode_map};
+use super::codec::decode_map;
 use crate::command::CatalogOutcome;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{GroupId, Index, Slot};
@@ -136,19 +136,12 @@ impl Encode for Splits {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.local_group.0);
         to.option(self.open.as_ref());
-        encode_map(to, &self.origins, |to, child, origin| {
-            to.u32(child.0);
-            to.u64(origin.0);
-        });
+        self.origins.encode(to);
     }
 }
 
 impl Decode for Splits {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            local_group: GroupId(from.u32()?),
-            open: from.option()?,
-            origins: decode_map(from, |from| Ok((GroupId(from.u32()?), Index(from.u64()?))))?,
-        })
+        Ok(Self { local_group: GroupId(from.u32()?), open: from.option()?, origins: decode_map(from)? })
     }
 }

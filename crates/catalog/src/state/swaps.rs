@@ -6,7 +6,7 @@
 //! swap's fences. A swap's pairs are exchanged all or none.
 
 use super::Catalog;
-use super::codec::{decode_map, encode_map};
+use super::codec::decode_map;
 use super::databases::is_consistent;
 use crate::Feature;
 use crate::command::CatalogOutcome;
@@ -236,57 +236,24 @@ impl Catalog {
 
 base::codec!(Pair { 0, 1 });
 
-impl Encode for SwapStep {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        let (kind, fence) = match self {
-            Self::Open(gateway, pairs) => {
-                to.u8(1);
-                gateway.encode(to);
-                return to.list(pairs.iter());
-            }
-            Self::Commit(fence, _) => (2, fence),
-            Self::Cancel(fence) => (3, fence),
-            Self::Bind(fence) => (4, fence),
-            Self::Abort(fence) => (5, fence),
-            Self::Renew(fence) => (6, fence),
-        };
-        to.u8(kind);
-        to.u64(fence.0);
-        if let Self::Commit(_, count) = self {
-            to.u32(*count);
-        }
-    }
-}
-
-impl Decode for SwapStep {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            1 => Ok(Self::Open(NodeId::decode(from)?, from.list()?)),
-            2 => Ok(Self::Commit(MappingEpoch(from.u64()?), from.u32()?)),
-            3 => Ok(Self::Cancel(MappingEpoch(from.u64()?))),
-            4 => Ok(Self::Bind(MappingEpoch(from.u64()?))),
-            5 => Ok(Self::Abort(MappingEpoch(from.u64()?))),
-            6 => Ok(Self::Renew(MappingEpoch(from.u64()?))),
-            _ => Err(DecodeError::Invalid("a step of a swap")),
-        }
-    }
-}
+base::enum_codec!(SwapStep, "a step of a swap", {
+    1 => Open(gateway, pairs),
+    2 => Commit(fence, count),
+    3 => Cancel(fence),
+    4 => Bind(fence),
+    5 => Abort(fence),
+    6 => Renew(fence),
+});
 
 impl Encode for Swaps {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.epoch.0);
-        encode_map(to, &self.moved_at, |to, id, epoch| {
-            to.u64(id.0);
-            to.u64(epoch.0);
-        });
+        self.moved_at.encode(to);
         to.bool(self.open.is_some());
         if let Some(open) = &self.open {
             open.gateway.encode(to);
             to.list(open.pairs.iter());
-            encode_map(to, &open.databases, |to, index, id| {
-                to.u32(index.0);
-                to.u64(id.0);
-            });
+            open.databases.encode(to);
             to.bool(open.is_bound);
             to.u32(open.committed);
             to.u32(open.renewals);
@@ -297,12 +264,11 @@ impl Encode for Swaps {
 impl Decode for Swaps {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let epoch = MappingEpoch(from.u64()?);
-        let moved_at = decode_map(from, |from| Ok((DatabaseId(from.u64()?), MappingEpoch(from.u64()?))))?;
+        let moved_at = decode_map(from)?;
         let mut swaps = Self { epoch, moved_at, open: None };
         if from.bool()? {
             let (gateway, pairs): (_, Vec<Pair>) = (NodeId::decode(from)?, from.list()?);
-            let databases =
-                decode_map(from, |from| Ok((DatabaseIndex(from.u32()?), DatabaseId(from.u64()?))))?;
+            let databases = decode_map(from)?;
             let (is_bound, committed, renewals) = (from.bool()?, from.u32()?, from.u32()?);
             if committed as usize > pairs.len() {
                 return Err(DecodeError::Invalid("the progress of a swap"));

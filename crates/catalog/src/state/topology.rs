@@ -4,7 +4,7 @@
 //! acknowledged write is in two zones. A host without a zone counts as a zone of its own.
 
 use super::Catalog;
-use super::codec::{decode_map, encode_map};
+use super::codec::{decode_map, decode_map_with};
 use crate::command::CatalogOutcome;
 use crate::settings::replication::DEFAULT_FACTOR;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -174,18 +174,15 @@ impl Catalog {
 
 impl Encode for Topology {
     fn encode(&self, to: &mut Encoder<'_>) {
-        encode_map(to, &self.zones, |to, host, zone| {
-            host.encode(to);
-            to.str(zone);
-        });
+        self.zones.encode(to);
         to.list(self.dead.iter());
     }
 }
 
 impl Decode for Topology {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let zones = decode_map(from, |from| Ok((NodeId::decode(from)?, from.string()?)))?;
-        let dead = decode_map(from, |from| Ok((NodeId::decode(from)?, ())))?;
+        let zones = decode_map(from)?;
+        let dead = decode_map_with(from, |from| Ok((NodeId::decode(from)?, ())))?;
         Ok(Self { zones, dead: dead.into_keys().collect() })
     }
 }

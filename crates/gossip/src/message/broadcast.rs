@@ -1,9 +1,7 @@
 //! Broadcast messages. Deltas are pushed along trees, announced to neighbours, and pulled by nodes that
 //! missed them.
 
-use super::{decode_nodes, encode_nodes};
 use alloc::vec::Vec;
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Context, Dots, NodeId};
 use bytes::Bytes;
 
@@ -62,47 +60,10 @@ impl Delta {
 
 base::codec!(Delta { dots, bytes });
 
-impl Broadcast {
-    pub(super) fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Broadcast::Push { deltas } => {
-                to.u8(16);
-                to.list(deltas.iter());
-            }
-            Broadcast::Announce { dots } => {
-                to.u8(17);
-                dots.encode(to);
-            }
-            Broadcast::Pull { dots, graft } => {
-                to.u8(18);
-                dots.encode(to);
-                to.bool(*graft);
-            }
-            Broadcast::PullReply { deltas, rest, evicted } => {
-                to.u8(19);
-                to.list(deltas.iter());
-                rest.encode(to);
-                evicted.encode(to);
-            }
-            Broadcast::Prune { origins } => {
-                to.u8(20);
-                encode_nodes(origins, to);
-            }
-        }
-    }
-
-    pub(super) fn decode(kind: u8, from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match kind {
-            16 => Broadcast::Push { deltas: from.list()? },
-            17 => Broadcast::Announce { dots: Context::decode(from)? },
-            18 => Broadcast::Pull { dots: Context::decode(from)?, graft: from.bool()? },
-            19 => Broadcast::PullReply {
-                deltas: from.list()?,
-                rest: Context::decode(from)?,
-                evicted: Context::decode(from)?,
-            },
-            20 => Broadcast::Prune { origins: decode_nodes(from)? },
-            _ => return Err(DecodeError::Invalid("a broadcast message")),
-        })
-    }
-}
+base::enum_codec!(Broadcast, "a broadcast message", {
+    16 => Push { deltas },
+    17 => Announce { dots },
+    18 => Pull { dots, graft },
+    19 => PullReply { deltas, rest, evicted },
+    20 => Prune { origins },
+});

@@ -1,9 +1,7 @@
 //! Failure detector messages: direct probes, indirect probes and alerts.
 
-use super::{decode_nodes, encode_nodes};
 use alloc::vec::Vec;
 use base::NodeId;
-use base::codec::{DecodeError, Decoder, Encoder};
 
 /// A failure detector message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,43 +40,10 @@ pub enum Probe {
     },
 }
 
-impl Probe {
-    pub(super) fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Probe::Ping { sequence, down } => {
-                to.u8(1);
-                to.u64(*sequence);
-                encode_nodes(down, to);
-            }
-            Probe::Ack { sequence, down } => {
-                to.u8(2);
-                to.u64(*sequence);
-                encode_nodes(down, to);
-            }
-            Probe::PingReq { sequence, node } => {
-                to.u8(3);
-                to.u64(*sequence);
-                to.u32(node.0);
-            }
-            Probe::IndirectAck { node } => {
-                to.u8(4);
-                to.u32(node.0);
-            }
-            Probe::Recheck { nodes } => {
-                to.u8(5);
-                encode_nodes(nodes, to);
-            }
-        }
-    }
-
-    pub(super) fn decode(kind: u8, from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match kind {
-            1 => Probe::Ping { sequence: from.u64()?, down: decode_nodes(from)? },
-            2 => Probe::Ack { sequence: from.u64()?, down: decode_nodes(from)? },
-            3 => Probe::PingReq { sequence: from.u64()?, node: NodeId(from.u32()?) },
-            4 => Probe::IndirectAck { node: NodeId(from.u32()?) },
-            5 => Probe::Recheck { nodes: decode_nodes(from)? },
-            _ => return Err(DecodeError::Invalid("a probe message")),
-        })
-    }
-}
+base::enum_codec!(Probe, "a probe message", {
+    1 => Ping { sequence, down },
+    2 => Ack { sequence, down },
+    3 => PingReq { sequence, node },
+    4 => IndirectAck { node },
+    5 => Recheck { nodes },
+});

@@ -2,7 +2,6 @@
 //! ranges that differ.
 
 use alloc::vec::Vec;
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Context, Digest, Range};
 use bytes::Bytes;
 
@@ -89,69 +88,12 @@ impl Division {
 
 base::codec!(Division { from, parts });
 
-impl Repair {
-    pub(super) fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Repair::Summary { context_hash: seen, digest: all } => {
-                to.u8(32);
-                to.u64(*seen);
-                all.encode(to);
-            }
-            Repair::Same { context_hash: seen } => {
-                to.u8(33);
-                to.u64(*seen);
-            }
-            Repair::Vector { context: seen, digest: all, wants_reply } => {
-                to.u8(34);
-                seen.encode(to);
-                all.encode(to);
-                to.bool(*wants_reply);
-            }
-            Repair::Divide { request_id, ranges } => {
-                to.u8(35);
-                to.u64(*request_id);
-                to.list(ranges.iter());
-            }
-            Repair::Parts { request_id, context: seen, divisions } => {
-                to.u8(36);
-                to.u64(*request_id);
-                seen.encode(to);
-                to.list(divisions.iter());
-            }
-            Repair::Fetch { request_id, range } => {
-                to.u8(37);
-                to.u64(*request_id);
-                range.encode(to);
-            }
-            Repair::Entries { request_id, range, bytes } => {
-                to.u8(38);
-                to.u64(*request_id);
-                range.encode(to);
-                to.bytes(bytes);
-            }
-        }
-    }
-
-    pub(super) fn decode(kind: u8, from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match kind {
-            32 => Repair::Summary { context_hash: from.u64()?, digest: Digest::decode(from)? },
-            33 => Repair::Same { context_hash: from.u64()? },
-            34 => Repair::Vector {
-                context: Context::decode(from)?,
-                digest: Digest::decode(from)?,
-                wants_reply: from.bool()?,
-            },
-            35 => Repair::Divide { request_id: from.u64()?, ranges: from.list()? },
-            36 => Repair::Parts {
-                request_id: from.u64()?,
-                context: Context::decode(from)?,
-                divisions: from.list()?,
-            },
-            37 => Repair::Fetch { request_id: from.u64()?, range: Range::decode(from)? },
-            38 => {
-                Repair::Entries { request_id: from.u64()?, range: Range::decode(from)?, bytes: from.bytes()? }
-            }
-            _ => return Err(DecodeError::Invalid("a repair message")),
-        })
-    }
-}
+base::enum_codec!(Repair, "a repair message", {
+    32 => Summary { context_hash, digest },
+    33 => Same { context_hash },
+    34 => Vector { context, digest, wants_reply },
+    35 => Divide { request_id, ranges },
+    36 => Parts { request_id, context, divisions },
+    37 => Fetch { request_id, range },
+    38 => Entries { request_id, range, bytes },
+});

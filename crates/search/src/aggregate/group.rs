@@ -215,41 +215,14 @@ impl Reducer {
 
 impl Encode for Groups {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.all.len() as u32);
-        for (keys, states) in &self.all {
-            to.list(keys.iter());
-            to.list(states.iter());
-        }
+        self.all.encode(to);
     }
 }
 
 impl Decode for Groups {
     fn decode(from: &mut Decoder) -> std::result::Result<Self, DecodeError> {
-        let all = (0..from.u32()?).map(|_| Ok((from.list()?, from.list()?)));
-        Ok(Self { all: all.collect::<std::result::Result<_, _>>()?, bytes: 0 })
+        Ok(Self { all: Decode::decode(from)?, bytes: 0 })
     }
 }
 
-impl Encode for State {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        [self.count, self.sum.to_bits(), self.squares.to_bits()]
-            .into_iter()
-            .for_each(|number| to.u64(number));
-        to.bool(self.first.is_some());
-        self.first.iter().flat_map(|(rank, value)| [rank, value]).for_each(|value| value.encode(to));
-        to.u32(self.values.len() as u32);
-        for (value, count) in &self.values {
-            value.encode(to);
-            to.u64(*count);
-        }
-    }
-}
-
-impl Decode for State {
-    fn decode(from: &mut Decoder) -> std::result::Result<Self, DecodeError> {
-        let (count, sum, squares) = (from.u64()?, f64::from_bits(from.u64()?), f64::from_bits(from.u64()?));
-        let first = if from.bool()? { Some((Value::decode(from)?, Value::decode(from)?)) } else { None };
-        let values = (0..from.u32()?).map(|_| Ok((Value::decode(from)?, from.u64()?)));
-        Ok(Self { count, sum, squares, first, values: values.collect::<std::result::Result<_, _>>()? })
-    }
-}
+base::codec!(State { count, sum, squares, first, values });

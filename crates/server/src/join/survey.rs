@@ -3,8 +3,7 @@
 
 use super::{AttemptError, dial, exchange};
 use crate::config::Settings;
-use crate::handshake::{get_u128, put_u128};
-use base::codec::{DecodeError, Decoder, Encoder};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use node::formation::{Answer, Query};
 
@@ -30,7 +29,7 @@ pub fn encode_query(query: &Query) -> Vec<u8> {
     let mut bytes = vec![QUERY];
     let to = &mut Encoder::new(&mut bytes);
     to.list(query.members.iter());
-    put_cluster(to, query.proposal);
+    query.proposal.encode(to);
     bytes
 }
 
@@ -38,7 +37,7 @@ pub fn encode_query(query: &Query) -> Vec<u8> {
 pub fn decode_query(bytes: Bytes) -> Result<Query, DecodeError> {
     let from = &mut Decoder::new(bytes);
     match from.u8()? {
-        QUERY => Ok(Query { members: from.list()?, proposal: get_cluster(from)? }),
+        QUERY => Ok(Query { members: from.list()?, proposal: from.option()? }),
         _ => Err(DecodeError::Invalid("this kind of query")),
     }
 }
@@ -50,12 +49,12 @@ pub fn encode_answer(answer: Answer) -> Vec<u8> {
     match answer {
         Answer::Empty { nonce, promise } => {
             to.u8(EMPTY);
-            put_u128(to, nonce);
-            put_cluster(to, promise);
+            nonce.encode(to);
+            promise.encode(to);
         }
         Answer::Member { cluster, is_cut_off } => {
             to.u8(MEMBER);
-            put_u128(to, cluster);
+            cluster.encode(to);
             to.bool(is_cut_off);
         }
         Answer::OtherList => to.u8(OTHER_LIST),
@@ -67,20 +66,11 @@ pub fn encode_answer(answer: Answer) -> Vec<u8> {
 pub fn decode_answer(bytes: Bytes) -> Result<Answer, DecodeError> {
     let from = &mut Decoder::new(bytes);
     match from.u8()? {
-        EMPTY => Ok(Answer::Empty { nonce: get_u128(from)?, promise: get_cluster(from)? }),
-        MEMBER => Ok(Answer::Member { cluster: get_u128(from)?, is_cut_off: from.bool()? }),
+        EMPTY => Ok(Answer::Empty { nonce: u128::decode(from)?, promise: from.option()? }),
+        MEMBER => Ok(Answer::Member { cluster: u128::decode(from)?, is_cut_off: from.bool()? }),
         OTHER_LIST => Ok(Answer::OtherList),
         _ => Err(DecodeError::Invalid("this kind of answer to a query")),
     }
-}
-
-fn put_cluster(to: &mut Encoder<'_>, cluster: Option<u128>) {
-    to.bool(cluster.is_some());
-    cluster.into_iter().for_each(|cluster| put_u128(to, cluster));
-}
-
-fn get_cluster(from: &mut Decoder) -> Result<Option<u128>, DecodeError> {
-    from.bool()?.then(|| get_u128(from)).transpose()
 }
 
 #[cfg(test)]

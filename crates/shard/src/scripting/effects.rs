@@ -38,16 +38,13 @@ pub struct Published {
     pub message: Bytes,
 }
 
+base::codec!(Published { is_sharded, channel, message });
+
 /// Denials, flushes, and the calls for MONITOR and tracking aren't encoded, because a script that has any of
 /// these runs at its gateway.
 impl Encode for ScriptEffects {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.published.len() as u32);
-        for Published { is_sharded, channel, message } in &self.published {
-            to.bool(*is_sharded);
-            to.bytes(channel);
-            to.bytes(message);
-        }
+        self.published.encode(to);
         to.u32(self.logged.len() as u32);
         for (level, text) in &self.logged {
             to.u8(*level as u8);
@@ -58,24 +55,13 @@ impl Encode for ScriptEffects {
             to.u16(id.0);
             [count.calls, count.failed, count.rejected].into_iter().for_each(|number| to.u32(number));
         }
-        to.u32(self.calls.errors.len() as u32);
-        for (name, count) in &self.calls.errors {
-            to.str(name);
-            to.u64(*count);
-        }
+        self.calls.errors.encode(to);
     }
 }
 
 impl Decode for ScriptEffects {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let mut effects = Self::default();
-        for _ in 0..from.u32()? {
-            effects.published.push(Published {
-                is_sharded: from.bool()?,
-                channel: from.bytes()?,
-                message: from.bytes()?,
-            });
-        }
+        let mut effects = Self { published: from.list()?, ..Self::default() };
         for _ in 0..from.u32()? {
             let level =
                 LogLevel::from_number(from.u8()?.into()).ok_or(DecodeError::Invalid("a log level"))?;
@@ -88,9 +74,7 @@ impl Decode for ScriptEffects {
                 .counts
                 .push((id, Count { calls: from.u32()?, failed: from.u32()?, rejected: from.u32()? }));
         }
-        for _ in 0..from.u32()? {
-            effects.calls.errors.insert(from.string()?, from.u64()?);
-        }
+        effects.calls.errors = Decode::decode(from)?;
         Ok(effects)
     }
 }

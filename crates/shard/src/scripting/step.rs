@@ -228,23 +228,13 @@ impl Encode for StepResult {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.bytes(&self.reply);
         self.effects.encode(to);
-        to.u32(self.expiries.len() as u32);
-        for (key, at) in &self.expiries {
-            to.bytes(key);
-            to.u64(at.0);
-        }
+        self.expiries.encode(to);
     }
 }
 
 impl Decode for StepResult {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (reply, effects) = (from.bytes()?.to_vec(), ScriptEffects::decode(from)?);
-        let expiries = (0..from.u32()?).map(|_| Ok((from.bytes()?, UnixMillis(from.u64()?))));
-        Ok(Self {
-            reply,
-            effects,
-            expiries: expiries.collect::<Result<_, DecodeError>>()?,
-            ..Self::default()
-        })
+        Ok(Self { reply, effects, expiries: from.list()?, ..Self::default() })
     }
 }

@@ -7,7 +7,6 @@ use super::{State, StateMachine};
 use crate::lock_set;
 use crate::op::Op;
 use crate::state_machine::crdt::{CrdtState, remove_expired};
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, UnixMillis};
 use catalog::state::databases::is_available;
 use keyspace::Keyspace;
@@ -87,26 +86,7 @@ impl Fences {
     }
 }
 
-impl Encode for Fences {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.0.len() as u32);
-        for (database, fence) in &self.0 {
-            to.u64(database.0);
-            to.u64(fence.number);
-            to.bool(fence.closed);
-        }
-    }
-}
-
-impl Decode for Fences {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let mut fences = BTreeMap::new();
-        for _ in 0..from.u32()? {
-            fences.insert(DatabaseId(from.u64()?), Fence { number: from.u64()?, closed: from.bool()? });
-        }
-        Ok(Self(fences))
-    }
-}
+base::codec!(Fences { 0 }, Fence { number, closed });
 
 impl StateMachine {
     /// Whether an operation touches a fenced database. An available database also counts as fenced until this

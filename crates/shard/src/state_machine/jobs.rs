@@ -206,11 +206,7 @@ impl Encode for ShardJobs {
             to.option(job.cursor.as_ref());
             job.counts.encode(to);
             to.list(job.accumulator.iter());
-            to.bool(job.prepared.is_some());
-            if let Some((txn, checkpoint)) = &job.prepared {
-                txn.encode(to);
-                checkpoint.encode(to);
-            }
+            job.prepared.encode(to);
         }
     }
 }
@@ -222,9 +218,7 @@ impl Decode for ShardJobs {
             let job = all.jobs.entry(JobId(from.u64()?)).or_default();
             (job.is_open, job.cursor, job.counts) = (from.bool()?, from.option()?, Counts::decode(from)?);
             from.list::<Bytes>()?.iter().for_each(|partial| job.push(partial));
-            if from.bool()? {
-                job.prepared = Some((TxId::decode(from)?, Checkpoint::decode(from)?));
-            }
+            job.prepared = from.option()?;
         }
         Ok(all)
     }
@@ -232,22 +226,4 @@ impl Decode for ShardJobs {
 
 base::codec!(Checkpoint { job, cursor, counts, partial, is_fold });
 
-impl Encode for JobFences {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.revision);
-        to.u32(self.jobs.len() as u32);
-        for (id, database, is_open) in &self.jobs {
-            to.u64(id.0);
-            to.u64(database.0);
-            to.bool(*is_open);
-        }
-    }
-}
-
-impl Decode for JobFences {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let revision = from.u64()?;
-        let jobs = (0..from.u32()?).map(|_| Ok((JobId(from.u64()?), DatabaseId(from.u64()?), from.bool()?)));
-        Ok(Self { revision, jobs: jobs.collect::<Result<_, DecodeError>>()? })
-    }
-}
+base::codec!(JobFences { revision, jobs });

@@ -155,11 +155,7 @@ impl StateMachine {
 
 impl Encode for MappingFences {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.epochs.len() as u32);
-        for (database, epoch) in &self.epochs {
-            to.u64(database.0);
-            to.u64(epoch.0);
-        }
+        self.epochs.encode(to);
     }
 }
 

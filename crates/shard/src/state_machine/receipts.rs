@@ -140,11 +140,7 @@ impl Encode for Receipts {
             to.u32(node.0);
             to.u64(gateway.incarnation);
             to.u64(gateway.watermark);
-            to.u32(gateway.used.len() as u32);
-            for (sequence, results) in &gateway.used {
-                to.u64(*sequence);
-                to.option(results.as_ref());
-            }
+            gateway.used.encode(to);
         }
         to.u32(self.prepared.len() as u32);
         for ((session, sequence), (txn, watermark, results)) in &self.prepared {
@@ -175,29 +171,11 @@ impl Decode for Receipts {
     }
 }
 
-impl Encode for Settlement {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Settlement::NotExecuted => to.u8(0),
-            Settlement::Executed(results) => {
-                to.u8(1);
-                to.bytes(results);
-            }
-            Settlement::Prepared => to.u8(2),
-        }
-    }
-}
-
-impl Decode for Settlement {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            0 => Ok(Settlement::NotExecuted),
-            1 => Ok(Settlement::Executed(from.bytes()?)),
-            2 => Ok(Settlement::Prepared),
-            _ => Err(DecodeError::Invalid("a settlement")),
-        }
-    }
-}
+base::enum_codec!(Settlement, "a settlement", {
+    0 => NotExecuted,
+    1 => Executed(results),
+    2 => Prepared,
+});
 
 #[cfg(test)]
 mod tests {

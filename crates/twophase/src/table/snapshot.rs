@@ -21,20 +21,9 @@ impl<U: Encode> Encode for TxnTable<U> {
             id.encode(to);
             record.participants.encode(to);
             match &record.state {
-                State::Prepared { locks, result, undo } => {
-                    to.u8(1);
-                    locks.encode(to);
-                    to.bytes(result);
-                    undo.encode(to);
-                }
-                State::Committed { result } => {
-                    to.u8(2);
-                    to.option(result.as_ref());
-                }
-                State::Aborted(reason) => {
-                    to.u8(3);
-                    reason.encode(to);
-                }
+                State::Prepared { locks, result, undo } => to.tagged(1, (locks, result, undo)),
+                State::Committed { result } => to.tagged(2, result),
+                State::Aborted(reason) => to.tagged(3, reason),
             }
         }
     }
@@ -94,16 +83,13 @@ fn unpinned(locks: Locks) -> Locks {
 
 impl Encode for AbortReason {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(match self {
-            AbortReason::Requested => 1,
-            AbortReason::Locked => 2,
-            AbortReason::Conflict => 3,
-            AbortReason::Evicted => 4,
-            AbortReason::Rejected(_) => 5,
-            AbortReason::Elsewhere => 6,
-        });
-        if let AbortReason::Rejected(error) = self {
-            to.bytes(error);
+        match self {
+            AbortReason::Requested => to.u8(1),
+            AbortReason::Locked => to.u8(2),
+            AbortReason::Conflict => to.u8(3),
+            AbortReason::Evicted => to.u8(4),
+            AbortReason::Rejected(error) => to.tagged(5, error),
+            AbortReason::Elsewhere => to.u8(6),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `CrdtOp`: the entries by which the replicator changes the CRDT state.
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Context, Digest, NodeId, Origin, Range, Retirement, UnixMillis};
+use base::{Context, Digest, Origin, Range, Retirement, UnixMillis};
 use bytes::Bytes;
 use crdt::{Garbage, Rewrite, Rule, Stable};
 
@@ -63,63 +63,24 @@ impl CrdtOp {
 impl Encode for CrdtOp {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            CrdtOp::Begin(Origin { node, incarnation }) => {
-                to.u8(1);
-                to.u32(node.0);
-                to.u64(*incarnation);
-            }
-            CrdtOp::Delta(delta) => {
-                to.u8(DELTA);
-                to.bytes(delta);
-            }
-            CrdtOp::Range(range, bytes) => {
-                to.u8(RANGE);
-                range.encode(to);
-                to.bytes(bytes);
-            }
-            CrdtOp::Compare { number, parts, context } => {
-                to.u8(COMPARE);
-                to.u64(*number);
-                to.u32(parts.len() as u32);
-                for (range, digest) in parts {
-                    range.encode(to);
-                    digest.encode(to);
-                }
-                context.encode(to);
-            }
-            CrdtOp::RewindClock(now, rewrite) => {
-                to.u8(if *rewrite == Rewrite::Copy { 18 } else { 5 });
-                to.u64(now.0);
-            }
+            CrdtOp::Begin(origin) => to.tagged(1, origin),
+            CrdtOp::Delta(delta) => to.tagged(DELTA, delta),
+            CrdtOp::Range(range, bytes) => to.tagged(RANGE, (range, bytes)),
+            CrdtOp::Compare { number, parts, context } => to.tagged(COMPARE, (number, parts, context)),
+            CrdtOp::RewindClock(now, Rewrite::Restamp) => to.tagged(5, now),
             CrdtOp::Synced => to.u8(6),
+            CrdtOp::TakeOver(origins) => to.tagged(7, origins),
+            CrdtOp::Compact(range) => to.tagged(8, range),
+            CrdtOp::Retire(retirement) => to.tagged(9, retirement),
             CrdtOp::Enable(Rule::Annotations) => to.u8(10),
             CrdtOp::Enable(Rule::StageRanges) => to.u8(11),
+            CrdtOp::CommitRepair => to.u8(COMMIT_REPAIR),
+            CrdtOp::Enable(Rule::Standalone(is_alone)) => to.tagged(13, is_alone),
             CrdtOp::Enable(Rule::DeferFlushes) => to.u8(14),
             CrdtOp::Enable(Rule::Generations) => to.u8(15),
+            CrdtOp::Collect(stable, garbage) => to.tagged(COLLECT, (stable, garbage)),
             CrdtOp::Enable(Rule::FieldTtls) => to.u8(17),
-            CrdtOp::Collect(stable, garbage) => {
-                to.u8(COLLECT);
-                stable.encode(to);
-                to.list(garbage.iter());
-            }
-            CrdtOp::CommitRepair => to.u8(COMMIT_REPAIR),
-            CrdtOp::Enable(Rule::Standalone(is_alone)) => {
-                to.u8(13);
-                to.bool(*is_alone);
-            }
-            CrdtOp::TakeOver(origins) => {
-                to.u8(7);
-                to.u32(origins.len() as u32);
-                origins.iter().for_each(|incarnation| incarnation.encode(to));
-            }
-            CrdtOp::Compact(range) => {
-                to.u8(8);
-                range.encode(to);
-            }
-            CrdtOp::Retire(retirement) => {
-                to.u8(9);
-                retirement.encode(to);
-            }
+            CrdtOp::RewindClock(now, Rewrite::Copy) => to.tagged(18, now),
         }
     }
 }
@@ -127,20 +88,15 @@ impl Encode for CrdtOp {
 impl Decode for CrdtOp {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match from.u8()? {
-            1 => CrdtOp::Begin(Origin { node: NodeId(from.u32()?), incarnation: from.u64()? }),
+            1 => CrdtOp::Begin(Origin::decode(from)?),
             DELTA => CrdtOp::Delta(from.bytes()?),
             RANGE => CrdtOp::Range(Range::decode(from)?, from.bytes()?),
             COMPARE => {
-                let number = from.u64()?;
-                let mut parts = Vec::new();
-                for _ in 0..from.u32()? {
-                    parts.push((Range::decode(from)?, Digest::decode(from)?));
-                }
-                CrdtOp::Compare { number, parts, context: Context::decode(from)? }
+                CrdtOp::Compare { number: from.u64()?, parts: from.list()?, context: Context::decode(from)? }
             }
             5 => CrdtOp::RewindClock(UnixMillis(from.u64()?), Rewrite::Restamp),
             6 => CrdtOp::Synced,
-            7 => CrdtOp::TakeOver((0..from.u32()?).map(|_| Origin::decode(from)).collect::<Result<_, _>>()?),
+            7 => CrdtOp::TakeOver(from.list()?),
             8 => CrdtOp::Compact(Range::decode(from)?),
             9 => CrdtOp::Retire(Retirement::decode(from)?),
             10 => CrdtOp::Enable(Rule::Annotations),

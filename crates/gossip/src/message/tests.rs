@@ -4,8 +4,9 @@ use super::*;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
+use alloc::vec::Vec;
 use base::text::hex;
-use base::{Context, Digest, Dots, Origin, Range, Rng};
+use base::{Context, Digest, Dots, NodeId, Origin, Range, Rng};
 use bytes::Bytes;
 
 fn dots(first: u64, last: u64) -> Dots {

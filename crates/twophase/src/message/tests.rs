@@ -3,6 +3,7 @@
 use super::*;
 use crate::locks::{Lock, Mode};
 use crate::operation::{Check, Operation};
+use crate::table::AbortReason;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;

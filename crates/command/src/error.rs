@@ -84,11 +84,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// An error with a fixed message, which starts with its code.
-    pub const fn other(text: &'static str) -> Self {
-        Self::Other(text)
-    }
-
     /// The full message, starting with its code.
     pub fn text(&self) -> Cow<'_, str> {
         Cow::Borrowed(match self {

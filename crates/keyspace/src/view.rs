@@ -134,11 +134,6 @@ impl View<'_> {
         Ok(())
     }
 
-    /// The next time at which `key`, or a field of its hash, expires.
-    pub fn next_deadline(&self, key: &[u8]) -> Option<UnixMillis> {
-        self.next_deadline_of(self.live(key)?)
-    }
-
     fn next_deadline_of(&self, record: &Record) -> Option<UnixMillis> {
         let first = match record.field_expiry().first {
             // Expired fields stay stored until their removal is logged.

@@ -109,11 +109,6 @@ impl SlotMap {
         }
     }
 
-    /// The map's version. Of two maps of a cluster, the one with the higher epoch wins.
-    pub fn epoch(&self) -> u64 {
-        self.epoch
-    }
-
     /// Whether a shard has been split since the cluster was created.
     pub fn has_splits(&self) -> bool {
         self.epoch > 1
@@ -164,11 +159,6 @@ impl SlotMap {
     /// All groups that own slots.
     pub fn groups(&self) -> BTreeSet<GroupId> {
         self.ranges().map(|(_, group)| group).collect()
-    }
-
-    /// Every slot with its group, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (Slot, GroupId)> + '_ {
-        all_slots().map(|slot| (slot, self.group_of(slot)))
     }
 
     fn new(epoch: u64, groups: Box<[u16; SLOTS]>) -> Self {

@@ -53,11 +53,6 @@ impl Outgoing {
         *self = Self { written: self.written, ..Self::default() };
     }
 
-    /// Drops everything.
-    pub fn clear(&mut self) {
-        *self = Self::default();
-    }
-
     /// Writes until the queue is empty or the socket is full (`WouldBlock` isn't an error; see
     /// [`Outgoing::is_empty`]). Small buffers are coalesced in `scratch`, which all sockets of a thread
     /// share.

@@ -274,8 +274,6 @@ pub struct Report {
     pub warnings: Vec<Warning>,
     /// The size of the log's segments on each disk.
     pub log_bytes: u64,
-    /// The size of the snapshots on each disk.
-    pub snapshot_bytes: u64,
     /// Whether the disk is full except for the reserve.
     pub uses_reserve: bool,
     /// The number of log segments.

@@ -446,15 +446,10 @@ impl<D: Disk> Store<D> {
     }
 
     pub(crate) fn report(&mut self) -> Report {
-        let mut snapshot_bytes = 0;
-        for table in self.snapshots.values() {
-            snapshot_bytes += table.end;
-        }
         Report {
             degraded: self.mirrors.degraded.clone(),
             warnings: std::mem::take(&mut self.mirrors.warnings),
             log_bytes: self.segments.values().sum::<u64>() + self.spare_bytes.unwrap_or(0),
-            snapshot_bytes,
             uses_reserve: self.uses_reserve(),
             segments: self.segments.len() as u32,
             oldest_segment_groups: match self.segments.first_key_value() {

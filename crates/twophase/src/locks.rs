@@ -219,12 +219,6 @@ impl<O: Ord + Copy> LockTable<O> {
         }
     }
 
-    /// Releases all locks.
-    pub fn clear(&mut self) {
-        self.databases.clear();
-        self.unindexed.clear();
-    }
-
     /// The greatest owner that passes `filter` and conflicts with `locks`. For transaction ids, that is the
     /// youngest.
     pub fn last_conflicting(&self, locks: &Locks, filter: impl Fn(O) -> bool) -> Option<O> {

@@ -34,8 +34,6 @@ pub struct Progress {
     pub entries: u64,
     /// The number of those entries that were found equal or fetched.
     pub done: u64,
-    /// The number of bytes fetched.
-    pub bytes: u64,
     /// The number of sources.
     pub sources: usize,
 }
@@ -259,7 +257,6 @@ impl RangeRepair {
             out.push(Effect::Warning { from, what: "sent a different range than requested" });
             return;
         }
-        self.progress.bytes += bytes.len() as u64;
         match wanted.after(&range) {
             Some(rest) => self.to_fetch.push_front((rest, entries)),
             None => self.progress.done = self.progress.done.saturating_add(entries),

@@ -133,6 +133,4 @@ pub struct Counters {
     pub rejected: u64,
     /// Prepared transactions old enough to start recovery.
     pub recoveries: u64,
-    /// Cross-shard reads served.
-    pub reads: u64,
 }

@@ -228,7 +228,6 @@ impl Participant {
             }
             return;
         }
-        self.counters.reads += 1;
         self.reads.set(read, Stage::Open { is_leased }, until);
         if let Some(pending) = self.reads.reads.get(&read) {
             let (to, query, hold) = (pending.from, pending.query.clone(), until.since(now));

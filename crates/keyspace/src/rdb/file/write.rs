@@ -86,11 +86,6 @@ impl Writer {
         is_written.then(|| Self::of_version(version))
     }
 
-    /// The file's version.
-    pub fn version(&self) -> u16 {
-        self.version
-    }
-
     /// The number of streams that were written without their idempotent producers, because the file's version
     /// can't hold producers.
     pub fn streams_without_producers(&self) -> u64 {

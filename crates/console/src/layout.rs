@@ -185,6 +185,15 @@ pub(crate) fn card(id: &str, title: &str, aside: Markup, body: Markup) -> Markup
     html! { section.card id=(id) { header { h2 { (title) } div.aside { (aside) } } (body) } }
 }
 
+/// A table that scrolls within its card.
+pub(crate) fn table(title: &str, head: Markup, rows: Markup) -> Markup {
+    html! {
+        div.scroll tabindex="0" role="region" aria-label=(title) {
+            table.data { thead { tr { (head) } } tbody { (rows) } }
+        }
+    }
+}
+
 /// The empty state of a list or a card.
 pub(crate) fn empty(title: &str, hint: &str) -> Markup {
     html! { div.empty { strong { (title) } p { (hint) } } }

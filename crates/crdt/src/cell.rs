@@ -322,11 +322,7 @@ pub(crate) fn increment<'a>(
     let mut edit = Edit::default();
     let counter = match own {
         Some(Chain { counter, .. }) => {
-            let of_chain = |element: &&Element| match element.decode().content {
-                Content::Counter(other) => other.chain == counter.chain,
-                _ => false,
-            };
-            edit.removed.extend(elements.iter().filter(of_chain).map(|element| element.dot));
+            edit.removed.extend(dots_of_chain(elements, counter.chain));
             Counter { sequence: dot.sequence, total: counter.total.plus(amount), ..*counter }
         }
         None => {
@@ -335,6 +331,14 @@ pub(crate) fn increment<'a>(
     };
     edit.new.push(Payload { ttl, content: Content::Counter(counter) });
     Some((edit, unit.write(sum)))
+}
+
+fn dots_of_chain(elements: &[Element], chain: Dot) -> impl Iterator<Item = Dot> {
+    let is_of_chain = move |element: &&Element| match element.decode().content {
+        Content::Counter(counter) => counter.chain == chain,
+        _ => false,
+    };
+    elements.iter().filter(is_of_chain).map(|element| element.dot)
 }
 
 /// Folds baselines that other replicas left on chains of this replica. `None` if there are none.
@@ -350,11 +354,7 @@ pub(crate) fn baseline_fold<'a>(elements: &[Element], is_own: impl Fn(Origin) ->
     let chains = chains(elements);
     let owned = chains.iter().filter(|chain| chain.has_baseline && is_own(chain.counter.chain.origin));
     for Chain { counter, ttl, .. } in owned {
-        let of_chain = |element: &&Element| match element.decode().content {
-            Content::Counter(other) => other.chain == counter.chain,
-            _ => false,
-        };
-        edit.removed.extend(elements.iter().filter(of_chain).map(|element| element.dot));
+        edit.removed.extend(dots_of_chain(elements, counter.chain));
         if counter.is_live() {
             edit.new.push(Payload { ttl: *ttl, content: Content::Counter(*counter) });
         }

@@ -281,29 +281,28 @@ impl Invocation<'_> {
 
     /// Whether the command may set a TTL relative to its execution time.
     pub fn has_relative_ttl(&self) -> bool {
-        let is_unit = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"EX") || arg.eq_ignore_ascii_case(b"PX");
         match self.spec.id {
             id::SETEX | id::PSETEX | id::EXPIRE | id::PEXPIRE | id::HEXPIRE | id::HPEXPIRE => true,
             id::RESTORE | id::RESTORE_ASKING => self.args.get(2).is_some_and(|ttl| *ttl != b"0"),
-            id::SET => self.args.iter().skip(3).any(is_unit),
-            id::GETEX | id::INCREX | id::HGETEX | id::HSETEX | id::MSETEX => {
-                self.args.iter().skip(2).any(is_unit)
-            }
-            _ => false,
+            _ => self.has_expiry_option([b"EX", b"PX"]),
         }
     }
 
     /// Whether the command may set an absolute expiry time.
     pub fn has_deadline(&self) -> bool {
-        let is_unit = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"EXAT") || arg.eq_ignore_ascii_case(b"PXAT");
         match self.spec.id {
             id::EXPIREAT | id::PEXPIREAT | id::HEXPIREAT | id::HPEXPIREAT => true,
-            id::SET => self.args.iter().skip(3).any(is_unit),
-            id::GETEX | id::INCREX | id::HGETEX | id::HSETEX | id::MSETEX => {
-                self.args.iter().skip(2).any(is_unit)
-            }
-            _ => false,
+            _ => self.has_expiry_option([b"EXAT", b"PXAT"]),
         }
+    }
+
+    fn has_expiry_option(&self, units: [&[u8]; 2]) -> bool {
+        let first_option = match self.spec.id {
+            id::SET => 3,
+            id::GETEX | id::INCREX | id::HGETEX | id::HSETEX | id::MSETEX => 2,
+            _ => return false,
+        };
+        self.args.iter().skip(first_option).any(|arg| units.iter().any(|unit| arg.eq_ignore_ascii_case(unit)))
     }
 }
 

@@ -1,11 +1,11 @@
 //! The encoding of jobs and their changes, as specified in `docs/formats/jobs.md`.
 
 use super::{Control, Counts, Job, JobChange, JobDefinition, JobSpec, KeyFailure, Phase, Report, Verdict};
+use crate::state::codec::copied;
 use crate::state::scripts::LibraryRecord;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::Kind;
 use base::{DatabaseId, JobId, NodeId};
-use bytes::Bytes;
 use script::Flags;
 use std::sync::Arc;
 
@@ -223,9 +223,4 @@ impl Decode for Verdict {
             _ => return Err(DecodeError::Invalid("a verdict on a job")),
         })
     }
-}
-
-/// Copies decoded bytes. A slice would keep its whole log entry or snapshot chunk alive.
-fn copied(bytes: Bytes) -> Bytes {
-    Bytes::copy_from_slice(&bytes)
 }

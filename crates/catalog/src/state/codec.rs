@@ -17,6 +17,7 @@ use crate::state::swaps::Swaps;
 use crate::state::topology::Topology;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, DatabaseIndex, NodeId};
+use bytes::Bytes;
 use routing::SlotMap;
 use std::collections::BTreeMap;
 
@@ -285,14 +286,19 @@ base::enum_codec!(DatabaseState, "the state of a database", {
     3 => Closing(closing),
 });
 
-/// Decodes a map whose keys must be in ascending order.
+/// Copies decoded bytes. A slice would keep its whole log entry or snapshot chunk alive.
+pub(crate) fn copied(bytes: Bytes) -> Bytes {
+    Bytes::copy_from_slice(&bytes)
+}
+
+/// Decodes a map. Its keys must be strictly ascending, so that the encoding is canonical.
 pub(crate) fn decode_map<K: Decode + Ord, V: Decode>(
     from: &mut Decoder,
 ) -> Result<BTreeMap<K, V>, DecodeError> {
     decode_map_with(from, Decode::decode)
 }
 
-/// Decodes a map. Its keys must be strictly ascending, so that the encoding is canonical.
+/// Decodes a map as [`decode_map`] does, with `each` as the decoder of an entry.
 pub(crate) fn decode_map_with<K: Ord, V>(
     from: &mut Decoder,
     each: impl Fn(&mut Decoder) -> Result<(K, V), DecodeError>,

@@ -56,6 +56,15 @@ impl JobTable {
         self.all().map(Job::bytes).sum()
     }
 
+    fn has_room_for_job(&self, bytes: usize) -> Result<(), String> {
+        if self.jobs.len() >= JOBS_MAX {
+            return Err(format!(
+                "there are {JOBS_MAX} jobs (jobs-max): JOB DELETE removes those that have ended"
+            ));
+        }
+        self.has_room_for(bytes)
+    }
+
     fn has_room_for(&self, bytes: usize) -> Result<(), String> {
         if self.bytes() + bytes <= JOBS_BYTES_MAX {
             return Ok(());
@@ -238,12 +247,7 @@ impl Catalog {
                 "{ACTIVE_JOBS_MAX} jobs are running or paused already (active-jobs-max): wait for one, or cancel one"
             ));
         }
-        if self.jobs.jobs.len() >= JOBS_MAX {
-            return Err(format!(
-                "there are {JOBS_MAX} jobs (jobs-max): JOB DELETE removes those that have ended"
-            ));
-        }
-        self.jobs.has_room_for(definition.library.len() + definition.spec.argument_bytes())?;
+        self.jobs.has_room_for_job(definition.library.len() + definition.spec.argument_bytes())?;
         let node = match database.mode {
             Mode::Consistent => None,
             Mode::Available => Some(gateway),
@@ -277,12 +281,7 @@ impl Catalog {
         if self.jobs.named(job.name.as_bytes()).is_some() {
             return Ok(());
         }
-        if self.jobs.jobs.len() >= JOBS_MAX {
-            return Err(format!(
-                "there are {JOBS_MAX} jobs (jobs-max): JOB DELETE removes those that have ended"
-            ));
-        }
-        self.jobs.has_room_for(job.bytes())?;
+        self.jobs.has_room_for_job(job.bytes())?;
         // No database has the id 0, which suits a job whose database was dropped.
         let database = self.databases.get(&database).map_or(DatabaseId(0), |record| record.id);
         let JobDefinition { spec, library, flags } = &*job.definition;

@@ -1,5 +1,6 @@
 //! Function libraries and loaded scripts, stored in the catalog so that every node can run them.
 
+use super::codec::copied;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use script::{Flags, Function, Library, Sha};
@@ -195,7 +196,7 @@ impl Encode for LibraryRecord {
 
 impl Decode for LibraryRecord {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (name, code) = (from.string()?, owned(from.bytes()?));
+        let (name, code) = (from.string()?, copied(from.bytes()?));
         let mut functions = Vec::new();
         for _ in 0..from.u32()? {
             let (name, description) =
@@ -206,11 +207,6 @@ impl Decode for LibraryRecord {
         }
         Ok(Self { name, code, functions })
     }
-}
-
-/// Copies the bytes so that they don't keep the large decode buffer alive.
-fn owned(bytes: Bytes) -> Bytes {
-    Bytes::copy_from_slice(&bytes)
 }
 
 base::enum_codec!(RestorePolicy, "a library restore policy", {
@@ -244,7 +240,7 @@ impl Decode for ScriptStore {
             index(&store.libraries).map_err(|_| DecodeError::Invalid("two functions of one name"))?;
         let mut last = 0;
         for _ in 0..from.u32()? {
-            let (order, text) = (from.u64()?, owned(from.bytes()?));
+            let (order, text) = (from.u64()?, copied(from.bytes()?));
             if order <= last || store.scripts.insert(Sha::of(&text), (order, text)).is_some() {
                 return Err(DecodeError::Invalid("the order of scripts"));
             }

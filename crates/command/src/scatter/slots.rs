@@ -1,8 +1,9 @@
 //! Scans of a range of slots: SCAN's option SLOTS, and Valkey's CLUSTERSCAN. The gateway turns both into
 //! plain SCANs of the shards that have those slots, so that readers can divide a database among themselves.
 
+use super::slot_stats::slot;
 use super::{Cursor, Scan};
-use crate::args::{integer, is};
+use crate::args::is;
 use crate::error::Error;
 use base::Slot;
 use base::database::Kind;
@@ -81,11 +82,6 @@ fn plain_cursor(cursor: &[u8]) -> Option<&[u8]> {
 /// The argument index of an option. Every option before it is assumed to have one value.
 fn position_of(args: &[&[u8]], option: &str) -> Option<usize> {
     (2..args.len()).step_by(2).find(|at| is(args[*at], option))
-}
-
-fn slot(arg: &[u8]) -> Result<Slot, Error> {
-    let number = integer(arg).ok().and_then(|number| u16::try_from(number).ok());
-    number.and_then(Slot::new).ok_or(Error::Other("ERR Invalid or out of range slot"))
 }
 
 fn all_slots() -> RangeInclusive<Slot> {

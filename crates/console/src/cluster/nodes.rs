@@ -18,20 +18,17 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
         language.pick("Disk free", "磁盘剩余"),
         language.pick("Uptime", "运行时间"),
     ];
+    let head = html! {
+        th { (language.pick("Node", "节点")) }
+        th { (language.pick("State", "状态")) }
+        th { (language.pick("Address", "地址")) }
+        @for figure in figures { th.number { (figure) } }
+        th { (language.pick("Release", "版本")) }
+        th { (language.pick("Reported", "报告时间")) }
+    };
+    let rows = html! { @for member in &cluster.members { (row(viewer, cluster, member)) } };
     let table = html! {
-        div.scroll tabindex="0" role="region" aria-label=(title) {
-            table.data {
-                thead { tr {
-                    th { (language.pick("Node", "节点")) }
-                    th { (language.pick("State", "状态")) }
-                    th { (language.pick("Address", "地址")) }
-                    @for figure in figures { th.number { (figure) } }
-                    th { (language.pick("Release", "版本")) }
-                    th { (language.pick("Reported", "报告时间")) }
-                } }
-                tbody { @for member in &cluster.members { (row(viewer, cluster, member)) } }
-            }
-        }
+        (layout::table(title, head, rows))
         (super::memory_shares::render(viewer, cluster))
         (super::value_caches::render(viewer, cluster))
     };

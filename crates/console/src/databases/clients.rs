@@ -1,6 +1,6 @@
 //! The clients of all nodes.
 
-use super::topic::{self, Content, Topic};
+use super::topic::{Content, Topic};
 use crate::cluster::model::Cluster;
 use crate::viewer::Viewer;
 use crate::{format, layout};
@@ -49,7 +49,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Clients>)
             th.number { (language.pick("Connected", "已连接")) }
         };
         let rows = html! { @for (node, client) in shown { (row(viewer, node, client)) } };
-        Content { summary: Some(summary), body: topic::table(title, head, rows) }
+        Content { summary: Some(summary), body: layout::table(title, head, rows) }
     })
 }
 

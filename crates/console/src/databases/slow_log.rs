@@ -1,6 +1,6 @@
 //! The newest entries of all nodes' slow logs.
 
-use super::topic::{self, Content, Topic};
+use super::topic::{Content, Topic};
 use crate::cluster::model::Cluster;
 use crate::viewer::Viewer;
 use crate::{format, layout};
@@ -43,7 +43,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Vec<SlowC
             true => tr!(language, "The newest {ROWS_MAX}", "最近 {ROWS_MAX} 条"),
             false => tr!(language, "Newest first", "最新的在前"),
         };
-        Content { summary: Some(summary), body: topic::table(title, head, rows) }
+        Content { summary: Some(summary), body: layout::table(title, head, rows) }
     })
 }
 

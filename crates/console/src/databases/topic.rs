@@ -89,12 +89,3 @@ impl<T: DeserializeOwned> Topic<T> {
         layout::card(id, title, aside, body)
     }
 }
-
-/// A table that scrolls within its card.
-pub(super) fn table(title: &str, head: Markup, rows: Markup) -> Markup {
-    html! {
-        div.scroll tabindex="0" role="region" aria-label=(title) {
-            table.data { thead { tr { (head) } } tbody { (rows) } }
-        }
-    }
-}

@@ -1,6 +1,6 @@
 //! The cross-shard transactions in flight.
 
-use super::topic::{self, Content, Topic};
+use super::topic::{Content, Topic};
 use crate::cluster::model::Cluster;
 use crate::format;
 use crate::layout::{self, Tone};
@@ -39,7 +39,7 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Vec<Trans
         };
         let rows = html! { @for one in all.iter().take(ROWS_MAX) { (row(viewer, cluster, one)) } };
         let summary = tr!(language, "Oldest first", "最早的在前");
-        Content { summary: Some(summary), body: topic::table(title, head, rows) }
+        Content { summary: Some(summary), body: layout::table(title, head, rows) }
     })
 }
 

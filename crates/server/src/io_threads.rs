@@ -76,6 +76,7 @@ pub struct Endpoint {
 }
 
 /// An engine's I/O threads. The threads end when this value is dropped.
+#[derive(Default)]
 pub(crate) struct IoThreads {
     inbox: Arc<Mailbox<ToEngine>>,
     /// An empty batch with capacity.
@@ -98,13 +99,7 @@ struct Thread {
 impl IoThreads {
     /// Starts `count` threads that run `body`.
     pub(crate) fn spawn(count: usize, body: fn(Endpoint)) -> io::Result<Self> {
-        let mut this = Self {
-            inbox: Arc::default(),
-            spare: Vec::new(),
-            threads: Vec::new(),
-            clients: ById::default(),
-            acceptor: None,
-        };
+        let mut this = Self::default();
         for number in 0..count {
             let thread =
                 Thread { mailbox: Arc::default(), batch: Vec::new(), clients: 0, cpu_us: Arc::default() };

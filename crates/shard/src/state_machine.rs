@@ -72,7 +72,7 @@ const UNDO_BYTES_MAX: u64 = 8 << 20;
 const REPLY_BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// A group's state as of its last applied entry.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct StateMachine {
     /// The group's data.
     state: State,
@@ -137,7 +137,7 @@ pub struct StateMachine {
 }
 
 /// A group's data.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are shards, and every command goes through one")]
 pub enum State {
     /// The meta group (group 0).
@@ -145,6 +145,7 @@ pub enum State {
     /// A shard.
     Shard(Keyspace),
     /// A new replica that hasn't received a snapshot yet.
+    #[default]
     Blank,
 }
 
@@ -169,37 +170,7 @@ pub enum ApplyResult<'a> {
 impl StateMachine {
     /// The state before the first entry.
     pub fn new(state: State) -> Self {
-        Self {
-            state,
-            applied: Index::ZERO,
-            revision_base: 0,
-            time: UnixMillis(0),
-            time_bound: UnixMillis(0),
-            jumps: time::Jumps::default(),
-            txns: TxnTable::default(),
-            fences: Fences::default(),
-            mapping: mapping::MappingFences::default(),
-            uploads: uploads::Uploads::default(),
-            available: None,
-            ready_keys: Vec::new(),
-            flushed: Vec::new(),
-            sessions: BTreeMap::new(),
-            receipts: Receipts::default(),
-            flush_marks: flush_marks::FlushMarks::default(),
-            jobs: jobs::ShardJobs::default(),
-            spending_history: History::default(),
-            ownership: None,
-            half: None,
-            catalog_changed_at: Index::ZERO,
-            changes: 0,
-            reply: Vec::new(),
-            fork: None,
-            digest_request: None,
-            indexes: search::Indexes::default(),
-            in_entry: false,
-            snapshot_header: None,
-            bugs: Bugs::default(),
-        }
+        Self { state, ..Self::default() }
     }
 
     /// Applies one batch. After each operation, calls `report` with the resulting state, the operation's

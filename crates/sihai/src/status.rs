@@ -132,7 +132,7 @@ fn available(report: &Report) -> String {
         let _ = writeln!(
             text,
             "Available databases: fetching what this node has missed from {}, {percent}% done",
-            plural(sources as u64, "node")
+            plural(sources, "node")
         );
     }
     for lag in available.copies.iter().filter(|lag| lag.missing.is_some_and(|missing| missing > 0)) {

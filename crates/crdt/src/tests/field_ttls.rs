@@ -246,7 +246,7 @@ fn field_ttl_encoding_is_stable() {
     let field = Part::Field(b"f");
     let payload = &a.store.elements(a.store.locate(DATABASE, b"k", field))[2].payload;
     let golden = "8b ac02 0000010000000000 01 09 00 010100000000000000 818004 01 010100000000000000 03";
-    assert_eq!(hex(&payload), golden.replace(' ', ""));
+    assert_eq!(hex(payload), golden.replace(' ', ""));
     let accepts =
         |part: Part<'_>, bytes| Payload::decode(bytes, a.store.origin).is_ok_and(|it| part.accepts(&it));
     assert!(accepts(field, &payload[..]) && !accepts(field, &payload[..payload.len() - 1]));

@@ -4,7 +4,7 @@
 //! - Identifiers and time: [`ids`], [`revision`], [`slot`], [`time`].
 //! - Replication: Raft log types ([`log`]); dots, causal contexts and range digests for CRDTs ([`causal`],
 //!   [`range`]).
-//! - Serialization: [`mod@codec`], [`compact`]. Text for people: [`text`].
+//! - Serialization: [`mod@codec`], [`compact`]. Text for people: [`text`]. Maps and sets: [`ordered`].
 //! - The interface through which commands access data: [`database`]. Their use of memory: [`meter`].
 //! - The sans-IO state machine trait of the protocols: [`core`].
 //! - Checking and simulation: [`mod@invariant`], [`marks`], [`bugs`], [`rng`].
@@ -48,6 +48,8 @@ pub mod marks;
 pub mod meter;
 /// MurmurHash64A.
 pub mod murmur;
+/// Ordered maps and sets that compile quickly.
+pub mod ordered;
 /// Ranges and digests for anti-entropy.
 pub mod range;
 /// The versions of keys.
@@ -69,6 +71,7 @@ pub use crate::ids::{
     DatabaseId, DatabaseIndex, GroupId, JobId, MappingEpoch, NodeId, ReplicaId, SessionId, Slot,
 };
 pub use crate::log::{Acknowledgement, ConfigChange, Entry, HardState, Index, Membership, Payload, Term};
+pub use crate::ordered::{OrdMap, OrdSet};
 pub use crate::range::{Digest, Range};
 pub use crate::revision::Revision;
 pub use crate::rng::Rng;

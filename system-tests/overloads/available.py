@@ -279,7 +279,7 @@ def flushed_after_partition(trial: Trial) -> None:
 
 
 def repair_without_room(trial: Trial) -> None:
-    """Both sides of a partition fill up. Each attempt to merge them writes 60 MB, so attempts must become rare."""
+    """Both sides of a partition fill up. Each attempt to merge them writes a snapshot, so attempts must be rare."""
     start_available(trial, 3, cap_bytes=256 * MIB)
     trial.ask("DEBUG", "ISOLATE", 1, node=2)
     time.sleep(2)

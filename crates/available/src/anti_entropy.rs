@@ -23,10 +23,12 @@ const COMMIT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of deferred repair messages. A peer whose message is dropped asks again.
 const DEFERRED_MAX: usize = 1024;
 
-/// The shortest and the longest pause after a repair that didn't fit under the memory cap. The pause doubles
-/// with each further failure, because every attempt writes its ranges to the disk.
+/// The shortest and the longest pause after a repair that didn't fit under the memory cap.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(120);
+
+/// The first pause lasts one second for each this many bytes that the failed repair has written to the disk.
+const REST_BYTES_PER_SECOND: u64 = 8 << 20;
 
 /// A pause ends early once this node's data or its peers' elements have shrunk by one part in this many.
 const SHRINK_PARTS: u64 = 64;
@@ -135,7 +137,9 @@ impl Replicator {
     /// Pauses repairs, because a repair has just failed to fit under the memory cap.
     fn begin_rest(&mut self, env: &Env, raft: &MultiRaft) {
         base::mark!("repair_rests");
-        self.repair.last_rest = (self.repair.last_rest * 2).clamp(REST_MIN, REST_MAX);
+        // The fetched ranges have lengthened the log, so the repair also costs a snapshot of all the data.
+        let written_bytes = self.repair.staged_bytes + raft.memory().used_bytes();
+        self.repair.last_rest = next_rest(self.repair.last_rest, written_bytes);
         self.repair.rest =
             Some(Rest { until: env.now() + self.repair.last_rest, sizes: self.sizes(env, raft) });
         self.gossip.hold_repairs(true);
@@ -205,5 +209,27 @@ impl Replicator {
             self.repair.commit_at = now + COMMIT_RETRY_INTERVAL;
             raft.commit_local_repair(io);
         }
+    }
+}
+
+/// The length of the pause after a failed repair. A costly repair is followed by a long pause, and the pause
+/// doubles with each further failure.
+fn next_rest(last_rest: Duration, written_bytes: u64) -> Duration {
+    (last_rest * 2).max(Duration::from_secs(written_bytes / REST_BYTES_PER_SECOND)).clamp(REST_MIN, REST_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rests(written_bytes: u64) -> Vec<Duration> {
+        let next = |last: &Duration| Some(next_rest(*last, written_bytes));
+        std::iter::successors(Some(Duration::ZERO), next).skip(1).take(5).collect()
+    }
+
+    #[test]
+    fn a_costly_repair_is_repeated_later_than_a_cheap_repair() {
+        assert_eq!(rests(1 << 20), [1, 2, 4, 8, 16].map(Duration::from_secs));
+        assert_eq!(rests(128 << 20), [16, 32, 64, 120, 120].map(Duration::from_secs));
     }
 }

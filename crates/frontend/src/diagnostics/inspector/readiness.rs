@@ -157,10 +157,16 @@ impl Inspector<'_> {
         let hold = is_held(meta).then(|| format!("the hold is on: run CONFIG SET {VERSION_HOLD} no"));
         let members = meta.active().map(|(node, _)| node).filter(|node| *node != self.env.me());
         let members = members.filter_map(|node| match self.env.peers().get(&node) {
-            Some(peer) if self.env.is_in_contact(node) => (peer.version() < OLDEST_SERVED_VERSION)
-                .then(|| format!("node {node} runs a release before 0.4.0: restart it with this release")),
+            // A node that asks for the hold offers its old version until the catalog has stored the hold.
+            Some(peer) if self.env.is_in_contact(node) => (peer.version() < OLDEST_SERVED_VERSION).then(|| {
+                format!(
+                    "node {node} runs a release before 0.4.0, or is asking for the hold: restart it with this release, \
+                     without --{VERSION_HOLD}"
+                )
+            }),
             _ => Some(format!(
-                "node {node} is down: start it with this release, or run SIHAI REMOVE NODE {node}"
+                "node {node} is down: start it with this release, or run SIHAI REMOVE NODE {node}. If that asks for \
+                 another node, force it: no node can join before the upgrade is complete"
             )),
         });
         let explain = |obstacle| {

@@ -48,7 +48,7 @@ impl MultiRaft {
     #[inline]
     pub(crate) fn preserve_order(&mut self, io: &mut Io, group: GroupId) {
         let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
-        if let Some(replica) = replica.filter(|replica| replica.has_orphaned_batch()) {
+        if let Some(replica) = replica {
             replica.requeue_orphaned_batch(&mut self.shared.context(io));
         }
         if self.shared.has_requeued {

@@ -1,7 +1,7 @@
 //! Holds the results of a leader's reads until its leadership is confirmed
 //! (`docs/decisions/0061-reads-without-clocks.md`).
 //!
-//! A leader executes every read at once, whether or not it has a lease. Without a lease, `Replica::confirm`
+//! A leader executes every read at once, whether or not it has a lease. Without a lease, `Context::confirm`
 //! names a round of heartbeats, and the result waits here for that round. If the leader is deposed first, the
 //! result is discarded and the read is repeated.
 //!
@@ -18,7 +18,7 @@ use env::Env;
 use env::request::{Outcome, ReplyTicket, Request, Waiter};
 use env::wire::TxnMessage;
 use env::wire::reads::RequestId;
-use raft::Round;
+use raft::{Raft, Round};
 use shard::errors::RequestError;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -163,6 +163,21 @@ fn forwarded_bytes(waiter: Waiter, outcome: &Outcome) -> Option<(NodeId, u64)> {
 }
 
 impl Context<'_> {
+    /// Begins to confirm the leadership for a read that is taken now. Returns the round that the result must
+    /// wait for, or `None` if the read needs no round.
+    #[inline]
+    pub(crate) fn confirm(&mut self, group: GroupId, raft: &mut Raft) -> Option<Round> {
+        let Some(round) = raft.confirm_read(lease_time(self.env)) else {
+            self.env.counters_mut().lease_reads += 1;
+            return None;
+        };
+        self.env.counters_mut().read_index_reads += 1;
+        if std::mem::replace(&mut self.shared.confirmations.of(group).requested, round) != round {
+            self.shared.dirty.push(group);
+        }
+        Some(round)
+    }
+
     /// Registers a read that has asked for `round`. Call this before the read is executed. Returns false if
     /// the round has failed: the read has then failed too, and must not be executed. Otherwise the caller
     /// must end the read with `complete_read`.
@@ -262,21 +277,6 @@ impl Context<'_> {
 }
 
 impl Replica {
-    /// Begins to confirm the leadership for a read that is taken now. Returns the round that the result must
-    /// wait for, or `None` if the read needs no round.
-    #[inline]
-    pub(crate) fn confirm(&mut self, cx: &mut Context) -> Option<Round> {
-        let Some(round) = self.raft.confirm_read(lease_time(cx.env)) else {
-            cx.env.counters_mut().lease_reads += 1;
-            return None;
-        };
-        cx.env.counters_mut().read_index_reads += 1;
-        if std::mem::replace(&mut cx.shared.confirmations.of(self.group).requested, round) != round {
-            cx.shared.dirty.push(self.group);
-        }
-        Some(round)
-    }
-
     /// Releases or discards the results that wait for the rounds up to `through`.
     pub(crate) fn handle_rounds_ended(&mut self, cx: &mut Context, through: Round, is_confirmed: bool) {
         let rounds = cx.shared.confirmations.of(self.group);

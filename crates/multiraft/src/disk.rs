@@ -118,7 +118,7 @@ impl MultiRaft {
                 if let Some(replica) =
                     self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
                 {
-                    replica.handle_chunks_found(io.env, token, &numbers);
+                    replica.snapshots.handle_chunks_found(io.env, token, &numbers);
                 }
                 None
             }
@@ -200,14 +200,14 @@ impl MultiRaft {
                 {
                     // A follower that lacks these corrupt entries can only catch up from a snapshot newer
                     // than the current one.
-                    replica.request_snapshot();
+                    replica.snapshots.request();
                 }
                 let event = self.handle_disk_read(io, token, None, None);
                 let Some(id) = chunk.filter(|_| error != ReadError::Absent) else { return event };
                 if let Some(replica) =
                     self.replicas.get_mut(id.group.0 as usize).and_then(ReplicaState::active_mut)
                 {
-                    replica.handle_corrupt_chunk(io.env, id);
+                    replica.snapshots.handle_corrupt_chunk(&replica.raft, io.env, id);
                 }
             }
             Failure::Write(error @ WriteError::Full(_)) => {
@@ -235,9 +235,11 @@ impl MultiRaft {
     pub(crate) fn cancel_blocking_snapshot(&mut self, io: &mut Io) {
         let Some((group, snapshot)) = io.env.disk().blocking_snapshot() else { return };
         let cancelled = match self.replicas.get_mut(group.0 as usize) {
-            Some(ReplicaState::Active(replica)) => {
-                replica.cancel_for_space(&mut self.shared.context(io), snapshot)
-            }
+            Some(ReplicaState::Active(replica)) => replica.snapshots.cancel_for_space(
+                &mut replica.machine,
+                &mut self.shared.context(io),
+                snapshot,
+            ),
             // The snapshot is complete, and one of its chunks is being repaired.
             Some(ReplicaState::Loading(_)) => false,
             Some(ReplicaState::Absent | ReplicaState::Damaged(_)) | None => true,

@@ -41,11 +41,13 @@ impl MultiRaft {
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
             .chain(self.damage_faults(env))
             .chain(
-                self.due_replicas().find(|it| it.has_bad_file()).map(|it| Fault::UnreadableValue(it.group)),
+                self.due_replicas()
+                    .find(|it| it.values.has_bad_file())
+                    .map(|it| Fault::UnreadableValue(it.group)),
             )
             .chain(
                 self.due_replicas()
-                    .find(|it| it.is_stopped_by_value())
+                    .find(|it| it.values.is_stopped())
                     .map(|it| it.group)
                     .or(self.shared.memory.catch_up.paused)
                     .map(Fault::ShardStopped),
@@ -79,7 +81,8 @@ impl MultiRaft {
         };
         let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
         let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
-        let ahead = self.due_replicas().find(|replica| replica.is_time_ahead(env));
+        let ahead =
+            self.due_replicas().find(|replica| replica.clock.is_ahead(&replica.raft, &replica.machine, env));
         (is_stalled.then_some(Fault::DiskStalled).into_iter())
             .chain(self.has_undecided_skew(env).then_some(Fault::ClocksDiffer))
             .chain(unheard.map(|node| Fault::Unheard(*node)))

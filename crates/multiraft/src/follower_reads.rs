@@ -9,12 +9,13 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, Term, Time};
 use command::spec::Group;
 use command::{Flags, Scope, Spec, id};
 use env::api::ClientId;
 use env::request::ReplyTicket;
 use env::{Env, Io};
+use raft::Raft;
 use shard::StateMachine;
 use shard::op::{Invocation, Op};
 use std::collections::BTreeSet;
@@ -40,6 +41,32 @@ pub(crate) struct FollowerReads {
     reply: Vec<u8>,
     /// The size of the replies since the last flush.
     reply_bytes: usize,
+}
+
+/// A handle that executes one follower's waiting reads.
+pub(crate) struct Follower<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) raft: &'a Raft,
+    pub(crate) machine: &'a mut StateMachine,
+    read_queue: &'a mut queue::ReadQueue,
+    applied_term: Term,
+    is_between_entries: bool,
+}
+
+impl Replica {
+    #[inline]
+    pub(crate) fn follower(&mut self) -> Follower<'_> {
+        let is_between_entries = self.is_between_entries();
+        let Self { group, raft, machine, read_queue, applied_term, .. } = self;
+        Follower { group: *group, raft, machine, read_queue, applied_term: *applied_term, is_between_entries }
+    }
+
+    /// Whether the replica's data is complete, and exactly matches its applied index.
+    #[inline]
+    fn is_between_entries(&self) -> bool {
+        let is_changing = self.is_applying() || self.is_loading();
+        !is_changing && !self.raft.is_contradicted() && self.machine.keyspace().is_some()
+    }
 }
 
 impl FollowerReads {
@@ -85,7 +112,11 @@ impl MultiRaft {
     /// Forwards a client's waiting reads, so that the client's next command can follow them to the leader.
     pub fn forward_waiting_reads(&mut self, io: &mut Io, group: GroupId, client: ClientId) {
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
-            replica.forward_reads_of(&mut self.shared.context(io), &[client].into());
+            replica.read_queue.forward_reads_of(
+                replica.group,
+                &mut self.shared.context(io),
+                &[client].into(),
+            );
         }
     }
 
@@ -106,7 +137,7 @@ impl MultiRaft {
         self.expire_batches(io);
         for group in std::mem::take(&mut self.shared.follower_reads.busy) {
             let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
-            replica.report_accesses(io.env);
+            replica.follower().report_accesses(io.env);
             if !replica.read_queue.is_empty() {
                 self.shared.follower_reads.busy.insert(group);
             }
@@ -122,7 +153,9 @@ impl MultiRaft {
     /// The local follower of a shard and its leader, if a grant is likely to be of use.
     #[inline]
     fn granting_leader(&self, env: &Env, group: GroupId) -> Option<(&Replica, NodeId)> {
-        let replica = self.follower(group).filter(|it| it.is_between_entries() && !it.lags(env.now()))?;
+        let replica = self
+            .follower(group)
+            .filter(|it| it.is_between_entries() && !it.read_queue.lags(&it.machine, env.now()))?;
         let leader = replica.raft.leader()?.node;
         // After a write with an unknown outcome, a client reads to learn the outcome. Only the leader can
         // order that read after the write.

@@ -185,7 +185,9 @@ impl MultiRaft {
         let confirm = |(group, _): &(GroupId, ForkRequest)| {
             Some((
                 *group,
-                self.replicas[group.0 as usize].active_mut()?.confirm(&mut self.shared.context(io))?,
+                self.shared
+                    .context(io)
+                    .confirm(*group, &mut self.replicas[group.0 as usize].active_mut()?.raft)?,
             ))
         };
         match &Vec::from_iter(requests.iter().filter_map(confirm))[..] {

@@ -21,6 +21,7 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
 use crate::replica::Replica;
+use crate::replica::split::part_to_split_off;
 use base::{DatabaseId, GroupId, Time};
 use budgets::{Budgets, Limit};
 use catalog::memory::MemoryLimits;
@@ -171,7 +172,7 @@ impl Memory {
     /// The bytes of a replica that count against a limit, less the bytes that pending operations will free.
     fn kept_bytes(&self, limit: Limit, replica: &Replica) -> u64 {
         let used = self.counted_for(limit).map_or(0, |[used, ..]| used.of(replica.group));
-        used.saturating_sub(replica.pending_memory().map(|it| it.freed).sum())
+        used.saturating_sub(replica.proposals.memory().map(|it| it.freed).sum())
     }
 
     fn counted_for(&self, limit: Limit) -> Option<&[Totals; 3]> {
@@ -208,7 +209,7 @@ impl MultiRaft {
         self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
         uncounted.retain(|group| {
             let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
-            let pending = replica.into_iter().flat_map(Replica::pending_memory);
+            let pending = replica.into_iter().flat_map(|it| it.proposals.memory());
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.growth, sum.1 + it.freed));
             let parts = [replica.map_or(0, |replica| replica.machine.data_bytes()), growth, freed];
             counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
@@ -217,12 +218,14 @@ impl MultiRaft {
             let fixed_bytes = parts[0].saturating_sub(movable.of(group));
             split_off.set(
                 group,
-                replica.and_then(|it| it.part_to_split_off(&self.view, fixed_bytes)).unwrap_or(0),
+                replica
+                    .and_then(|it| part_to_split_off(it.group, &it.machine, &self.view, fixed_bytes))
+                    .unwrap_or(0),
             );
             budgets.count(group, replica);
             quotas.record_role(group, replica.is_some_and(Replica::is_serving));
             // An open batch grows without a flush, so its group stays uncounted.
-            replica.is_some_and(Replica::has_open_batch)
+            replica.is_some_and(|it| it.proposals.has_open_batch())
         });
         (*used, *pending_growth) = (counted[0].sum(), counted[1].sum());
         let memory = &mut self.shared.memory;

@@ -5,6 +5,7 @@
 //! `clock_skew` learns whether the local clock is right.
 
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::index_probes::handle_index_probe;
 use crate::snapshot::create::serve_chunk;
 use base::{GroupId, NodeId};
 use env::Io;
@@ -47,11 +48,11 @@ impl MultiRaft {
             }
             PeerMessage::Memory(report) => self.handle_usage(io.env, from, *report),
             PeerMessage::IndexProbe(probe) if let Some(replica) = self.replica(probe.group) => {
-                replica.handle_index_probe(io.env, from, &probe)
+                handle_index_probe(replica.group, &replica.machine, io.env, from, &probe)
             }
             PeerMessage::BuiltIndexes(built) => {
                 if let Some(replica) = self.replica_mut(built.group) {
-                    replica.handle_built_indexes(io.env.now(), from, built);
+                    replica.index_probes.handle_answer(io.env.now(), from, built);
                 }
             }
             PeerMessage::PinQuestion(question) => self.handle_pin_question(io, from, question),
@@ -78,7 +79,7 @@ impl MultiRaft {
             }
             PeerMessage::ChunkRequest(chunk) => {
                 if let Some(replica) = self.replica_mut(chunk.group) {
-                    replica.keep_snapshot(io.env.now());
+                    replica.snapshots.keep(io.env.now());
                 }
                 // Chunks are served from disk, so a replica that is still loading can serve them too.
                 serve_chunk(io.env, from, chunk);

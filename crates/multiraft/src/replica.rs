@@ -12,33 +12,30 @@
 //! large writes, and `long_operations` moves slow operations off the engine's thread. `pause` and `backlog`
 //! serve backups, and `split` divides the shard.
 
-use crate::forward::receiver::SessionState;
-use crate::memory::grants::Metering;
-use crate::observers::slow_ops::record_slow_batch;
+use crate::forward::receiver::Sessions;
+use crate::memory::grants::grant;
 use crate::shared::Context;
 use crate::snapshot::Snapshots;
 use crate::tick::agenda::Position;
-use admission::{Admission, PendingMemory};
+use clock::ShardClock;
+use proposals::{Batch, Proposals};
+
 use base::codec::Encode;
-use base::{
-    Core, Duration, Entry, GroupId, HardState, Index, NodeId, Outbox, Payload, ReplicaId, Term, Time,
-    UnixMillis,
-};
+use base::{Core, Duration, Entry, GroupId, HardState, Index, Outbox, ReplicaId, Term, Time};
 use bytes::Bytes;
-use entry_bounds::BatchEnd;
+
 use env::Env;
 use env::api::{Config, Level};
 use env::events::NodeEvent;
 use env::request::{Outcome, Request, Waiter};
 use env::wal::sync_policy;
-use env::wire::relay::MESSAGE_TIMEOUT;
 use participant::TxnState;
 use raft::{Effect, Raft};
-use read::PlacedRead;
+
 use shard::StateMachine;
-use shard::op::{BatchReader, BatchWriter, Op, RequestId, encode_op};
+use shard::op::{BatchReader, Op, RequestId, TimeChange, decode_op, encode_op};
 use shard::state_machine::crdt::CrdtOp;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use storage::Op as DiskOp;
 use wait_queue::WaitQueue;
 
@@ -46,11 +43,12 @@ pub(crate) mod admission;
 mod apply;
 mod backlog;
 mod catch_up_index;
+pub(crate) mod clock;
 mod entry_bounds;
 mod expiring_reads;
 pub mod expiry;
 mod grants;
-mod index_probes;
+pub(crate) mod index_probes;
 mod input;
 mod invariants;
 mod lag;
@@ -58,13 +56,14 @@ pub(crate) mod large_parts;
 pub(crate) mod large_reads;
 mod locks;
 pub(crate) mod long_operations;
-mod membership;
-mod participant;
+pub(crate) mod membership;
+pub(crate) mod participant;
 mod pause;
 mod pending;
+mod proposals;
 pub(crate) mod read;
 pub(crate) mod read_windows;
-mod split;
+pub(crate) mod split;
 mod time;
 mod transfer;
 mod upload;
@@ -81,9 +80,6 @@ const BATCH_BYTES: usize = 1 << 20;
 /// batches are applied.
 const LINGER_OPS_MAX: usize = 48;
 
-/// Waiters' timeouts are checked only once the oldest proposal has been in flight for this long.
-const TIMEOUT_SCAN_AFTER: Duration = Duration::from_millis(100);
-
 /// Expiry and eviction pause for this long after Raft rejects a proposal (during a leadership transfer, or
 /// when too much is in flight).
 const PROPOSAL_BACKOFF: Duration = Duration::from_millis(25);
@@ -99,98 +95,56 @@ pub struct Replica {
     pub(crate) raft: Raft,
     /// The replicated state machine.
     pub(crate) machine: StateMachine,
-    /// The last term in which this replica began to serve as leader. The replica had applied its own first
-    /// entry by then, and so knew everything that was committed.
-    serving_term: Term,
-    /// When this leader will begin to serve, while it waits for its clock to reach the shard's time.
-    pub(crate) serves_at: Option<Time>,
-    /// The latest shard time that this leader has exposed to a read or proposed.
-    last_time: UnixMillis,
-    step_back: time::StepBack,
-    pub(crate) split: split::SplitState,
-    /// The number of requests that this replica has served or proposed as leader.
-    requests: u64,
-    batch: BatchWriter,
-    batch_waiters: Vec<Waiter>,
-    batch_reads: Vec<PlacedRead>,
-    /// The open batch must be fsynced before it is acknowledged.
-    batch_needs_sync: bool,
-    /// Set if the open batch has a metered operation, and so needs a grant.
-    batch_metering: Option<Metering>,
-    batch_end: BatchEnd,
-    /// The last write that has read the pending state, and so must not be forwarded to another leader.
-    pending_reader: Waiter,
-    /// The last proposed entry that must be fsynced.
-    sync_through: Index,
-    /// The memory effects of pending operations.
-    pub(crate) admission: Admission,
-    /// Since when this leader has put off adding a replica, because the replica's node must evict keys first.
-    awaits_room_since: Option<Time>,
-    index_probes: index_probes::IndexProbes,
-    commit_history: lag::CommitHistory,
-    /// The recent commits that this replica couldn't apply at once, as leader or follower.
-    unapplied_history: lag::CommitHistory,
-    inflight: VecDeque<Inflight>,
+    /// The term of the last entry applied.
+    pub(crate) applied_term: Term,
+    /// Raft's effects, which the next flush executes.
+    effects: Outbox<Effect>,
+    /// The group's time, and whether this leader serves.
+    pub(crate) clock: ShardClock,
+    /// The open batch and the entries in flight.
+    pub(crate) proposals: Proposals,
     /// Committed entries that aren't applied yet. The first takes several flushes, or waits for its fork or
     /// values.
     pub(crate) unapplied: VecDeque<Entry>,
+    /// The forwarding sessions of gateway nodes, including this node's own.
+    pub(crate) sessions: Sessions,
+    /// The state of cross-shard transactions.
+    pub(crate) txns: TxnState,
+    /// The commands blocked on this group's keys, while this replica leads.
+    pub(crate) wait_queue: WaitQueue,
+    /// The reads that wait for a grant, while this replica is a follower.
+    pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
+    /// The newest snapshot, and the snapshots in progress.
+    pub(crate) snapshots: Snapshots,
+    pub(crate) values: crate::values::entries::ReplicaValues,
+    pub(crate) split: split::SplitState,
+    pub(crate) index_probes: index_probes::IndexProbes,
+    pub(crate) lag: lag::Lag,
+    /// The applied entries that a continuous backup may lack.
+    backlog: backlog::Backlog,
     /// Whether a backup's barrier keeps this replica from applying entries.
     pause: pause::Pause,
     /// Why this follower takes no entries, if lack of memory is the reason.
     pub(crate) misfit: Option<crate::memory::catch_up::Misfit>,
-    /// The applied entries that a continuous backup may lack.
-    backlog: backlog::Backlog,
-    pub(crate) values: crate::values::entries::ReplicaValues,
-    /// When the fork of the last long write was started.
-    forked_at: Time,
-    /// The reads that wait for a grant, while this replica is a follower.
-    pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
     /// The end of the log that this replica missed before its start, according to the leader of the given
     /// term.
     catch_up_index: Option<(Term, Index)>,
-    /// The epoch of the last `Op::FenceMapping` that this leader has taken.
-    proposed_fence: base::MappingEpoch,
-    /// The forwarding sessions of gateway nodes, including this node's own.
-    pub(crate) sessions: BTreeMap<NodeId, SessionState>,
-    /// The commands blocked on this group's keys, while this replica leads.
-    pub(crate) wait_queue: WaitQueue,
-    /// The state of cross-shard transactions.
-    pub(crate) txns: TxnState,
-    /// Whether the open batch contains an expiry or a tick.
-    batch_has_maintenance: bool,
-    effects: Outbox<Effect>,
-    /// Log bytes since the last snapshot.
-    pub(crate) log_bytes: u64,
-    /// The newest snapshot, and the snapshots in progress.
-    pub(crate) snapshots: Snapshots,
-    /// Whether a configuration applied here has included this replica.
-    pub(crate) was_member: bool,
+    /// The number of requests that this replica has served or proposed as leader.
+    requests: u64,
+    /// The number of keys evicted while this replica led.
+    evicted: u64,
+    /// When the fork of the last long write was started.
+    forked_at: Time,
+    /// Since when this leader has put off adding a replica, because the replica's node must evict keys first.
+    awaits_room_since: Option<Time>,
     /// When the last leadership transfer to a preferred replica began.
-    pub(crate) transfer_at: Time,
+    transfer_at: Time,
     /// The leader proposes no expiry or eviction before this time, for example after a rejected proposal.
     backoff_until: Time,
-    /// The term of the last entry applied.
-    pub(crate) applied_term: Term,
+    /// Whether a configuration applied here has included this replica.
+    pub(crate) was_member: bool,
     /// The replica's position when a tick last looked at it.
     pub(crate) ticked_at: Position,
-}
-
-/// A proposed entry, with the waiters of its operations by position.
-#[derive(Debug)]
-struct Inflight {
-    index: Index,
-    term: Term,
-    time: UnixMillis,
-    since: Time,
-    waiters: Vec<Waiter>,
-    reads: Vec<PlacedRead>,
-    /// Participant barriers, which pass when this entry is applied.
-    barriers: Vec<u64>,
-    memory: PendingMemory,
-    /// Whether the entry contains an expiry or a tick.
-    has_maintenance: bool,
-    /// Whether subscribers were told that the entry's keyspace events may be missing.
-    is_overdue: bool,
 }
 
 impl Replica {
@@ -198,48 +152,33 @@ impl Replica {
     pub(crate) fn new(group: GroupId, raft: Raft, machine: StateMachine) -> Self {
         Self {
             group,
+            clock: ShardClock::new(group, raft.id()),
             raft,
             machine,
-            serving_term: Term(0),
-            serves_at: None,
-            last_time: UnixMillis(0),
-            step_back: time::StepBack::default(),
-            split: split::SplitState::default(),
-            requests: 0,
-            batch: BatchWriter::default(),
-            batch_waiters: Vec::new(),
-            batch_reads: Vec::new(),
-            batch_needs_sync: false,
-            batch_metering: None,
-            batch_end: BatchEnd::Open,
-            pending_reader: Waiter::None,
-            sync_through: Index::ZERO,
-            admission: Admission::default(),
-            awaits_room_since: None,
-            index_probes: Default::default(),
-            commit_history: Default::default(),
-            unapplied_history: Default::default(),
-            inflight: VecDeque::new(),
+            applied_term: Term(0),
+            effects: Outbox::new(),
+            proposals: Proposals::new(group),
             unapplied: VecDeque::new(),
+            sessions: Sessions::default(),
+            txns: TxnState::new(twophase::ParticipantConfig::new(group)),
+            wait_queue: WaitQueue::default(),
+            read_queue: Default::default(),
+            snapshots: Snapshots::new(group),
+            values: Default::default(),
+            split: Default::default(),
+            index_probes: Default::default(),
+            lag: Default::default(),
+            backlog: Default::default(),
             pause: pause::Pause::Off,
             misfit: None,
-            backlog: backlog::Backlog::default(),
-            values: Default::default(),
-            forked_at: Time::ZERO,
-            read_queue: Default::default(),
             catch_up_index: None,
-            proposed_fence: base::MappingEpoch::FIRST,
-            sessions: BTreeMap::new(),
-            wait_queue: WaitQueue::default(),
-            txns: TxnState::new(twophase::ParticipantConfig::new(group)),
-            batch_has_maintenance: false,
-            effects: Outbox::new(),
-            log_bytes: 0,
-            snapshots: Snapshots::default(),
-            was_member: false,
+            requests: 0,
+            evicted: 0,
+            forked_at: Time::ZERO,
+            awaits_room_since: None,
             transfer_at: Time::ZERO,
             backoff_until: Time::ZERO,
-            applied_term: Term(0),
+            was_member: false,
             ticked_at: Position::default(),
         }
     }
@@ -282,14 +221,19 @@ impl Replica {
     /// Log bytes since the last snapshot.
     #[inline]
     pub fn log_bytes(&self) -> u64 {
-        self.log_bytes
+        self.snapshots.log_bytes()
+    }
+
+    /// Whether this replica belongs to a shard, that is, to neither the meta group nor the local group.
+    pub(crate) fn is_shard(&self) -> bool {
+        is_shard(self.group, &self.raft)
     }
 
     /// Whether this replica leads, has applied an entry of its own term, and has waited for its clock to
     /// reach the shard's time.
     #[inline]
     pub fn is_serving(&self) -> bool {
-        self.raft.is_leader() && self.serving_term == self.raft.term()
+        self.clock.is_serving(&self.raft)
     }
 
     /// The applied index. While a snapshot is being loaded, this is the index of the state that it replaces.
@@ -300,17 +244,7 @@ impl Replica {
     /// Whether no operation is batched or in flight.
     #[inline]
     pub fn is_idle(&self) -> bool {
-        self.inflight.is_empty() && self.batch.is_empty()
-    }
-
-    /// Whether operations wait to be proposed.
-    pub(crate) fn has_open_batch(&self) -> bool {
-        !self.batch.is_empty()
-    }
-
-    /// Whether an expiry or a tick is batched or in flight. Only one such operation may be pending at a time.
-    pub(super) fn has_pending_maintenance(&self) -> bool {
-        self.batch_has_maintenance || self.inflight.iter().any(|proposed| proposed.has_maintenance)
+        !self.proposals.has_inflight() && !self.proposals.has_open_batch()
     }
 
     // Writing.
@@ -319,12 +253,8 @@ impl Replica {
     #[inline]
     pub(crate) fn write(&mut self, cx: &mut Context, waiter: Waiter, op: &Op<'_>) {
         self.end_batch_before(cx, op);
-        self.batch.push(None, op);
-        if let Op::FenceMapping(epoch, _) = op {
-            self.proposed_fence = self.proposed_fence.max(*epoch);
-        }
-        self.batch_needs_sync |= self.id().is_local() && !sync_policy::may_skip_sync(op);
-        self.add_waiter(cx, waiter);
+        self.proposals.push(waiter, op, self.id().is_local() && !sync_policy::may_skip_sync(op));
+        self.count_write(cx, waiter);
     }
 
     /// Adds an encoded operation to the open batch. `from` identifies the operation if it was forwarded.
@@ -335,19 +265,20 @@ impl Replica {
         from: Option<RequestId>,
         op: &[u8],
     ) {
-        self.end_batch_before_encoded(cx, op);
-        self.batch.push_encoded(from, op);
-        self.proposed_fence = self.proposed_fence.max(shard::op::fenced_epoch(op).unwrap_or_default());
-        self.batch_needs_sync = true;
-        self.add_waiter(cx, waiter);
+        if let Ok(op) = decode_op(&mut &op[..]) {
+            self.end_batch_before(cx, &op);
+        }
+        self.proposals.push_encoded(waiter, from, op);
+        self.count_write(cx, waiter);
     }
 
+    /// Counts the operation that has just joined the open batch, and proposes the batch if it is full.
     #[inline]
-    fn add_waiter(&mut self, cx: &mut Context, waiter: Waiter) {
-        if self.batch_waiters.is_empty() {
+    fn count_write(&mut self, cx: &mut Context, waiter: Waiter) {
+        if self.proposals.open_count() == 1 {
             cx.shared.dirty.push(self.group);
         }
-        self.batch_waiters.push(waiter);
+
         // Group commit counts only operations with a waiter: unlike a client, a remote delta doesn't send
         // more when it is answered.
         if waiter != Waiter::None {
@@ -357,7 +288,7 @@ impl Replica {
                 cx.env.disk_mut().quorum_commit.count_op();
             }
         }
-        if self.batch.len() >= BATCH_BYTES {
+        if self.proposals.open_ops().len() >= BATCH_BYTES {
             self.propose(cx);
             cx.shared.dirty.push(self.group);
         }
@@ -371,87 +302,44 @@ impl Replica {
     }
 
     fn propose(&mut self, cx: &mut Context) {
-        if self.batch.is_empty() {
+        if !self.proposals.has_open_batch() {
             return;
         }
-        let time = self.time(cx.env);
-        (self.last_time, self.values.batch_bytes) = (time, 0);
-        self.record_time_jump(cx.env, time);
-        let grant = self.batch_metering.take().and_then(|metering| self.grant(cx, metering));
-        let batch = Bytes::from(self.batch.finish_with_grant(time, cx.env.rng().next_u64(), grant));
-        let waiters = std::mem::take(&mut self.batch_waiters);
-        let reads = std::mem::take(&mut self.batch_reads);
-        let barriers = std::mem::take(&mut self.txns.barriers);
-        let memory = std::mem::take(&mut self.admission.batch);
-        let is_valid = std::mem::take(&mut self.batch_end) != BatchEnd::Missed;
-        let needs_sync = std::mem::take(&mut self.batch_needs_sync);
-        let has_maintenance = std::mem::take(&mut self.batch_has_maintenance);
-        match is_valid.then(|| self.raft.propose(batch.clone())) {
-            Some(Ok(index)) => {
-                if needs_sync {
-                    self.sync_through = index;
-                }
-                cx.env.counters_mut().proposals += 1;
-                let term = self.raft.term();
-                let since = cx.env.now();
-                if self.raft.progress().count() > 1 {
-                    cx.env.disk_mut().quorum_commit.handle_proposed(self.group, index, since);
-                }
-                if cx.env.tracer().is_on() {
-                    cx.env.tracer_mut().record_proposed(since, self.group, index, &waiters);
-                }
-                self.inflight.push_back(Inflight {
-                    index,
-                    term,
-                    time,
-                    since,
-                    waiters,
-                    reads,
-                    barriers,
-                    memory,
-                    has_maintenance,
-                    is_overdue: false,
-                });
-            }
-            Some(Err(_)) | None => {
-                self.admission.release(memory);
-                self.requeue_batch(cx, &batch, waiters, reads);
-                // Reattach the barriers to the entries still in flight.
-                barriers.into_iter().for_each(|token| self.barrier(cx, token));
-            }
+        let time = self.clock.time(cx.env);
+        self.clock.advance(time);
+        if let Some(skipped_ms) = self.time_jump_ms(cx.env, time) {
+            base::mark!("shard_time_jumps");
+            self.proposals.push(Waiter::None, &Op::Time(TimeChange::Jumped { skipped_ms }), false);
+        }
+        let metering = self.proposals.metering();
+        let grant = metering.and_then(|metering| grant(self.group, &self.raft, &self.machine, cx, metering));
+        if let Some(refused) = self.proposals.propose(&mut self.raft, cx.env, time, grant) {
+            self.requeue_batch(cx, refused);
         }
     }
 
-    /// True if the open batch can't be proposed because leadership was lost.
+    /// Returns the open batch's operations to their waiters if leadership was lost, by way of a proposal that
+    /// fails.
     #[inline]
-    pub(crate) fn has_orphaned_batch(&self) -> bool {
-        !self.batch.is_empty() && !self.is_serving()
-    }
-
-    /// Returns the operations of an orphaned batch to their waiters, by way of a proposal that fails.
     pub(crate) fn requeue_orphaned_batch(&mut self, cx: &mut Context) {
-        self.propose(cx);
+        if self.proposals.has_open_batch() && !self.is_serving() {
+            self.propose(cx);
+        }
     }
 
     /// Returns the requests of a batch that wasn't proposed. Another leader may execute them, in the same
     /// order.
-    fn requeue_batch(
-        &mut self,
-        cx: &mut Context,
-        batch: &[u8],
-        waiters: Vec<Waiter>,
-        reads: Vec<PlacedRead>,
-    ) {
+    fn requeue_batch(&mut self, cx: &mut Context, (batch, ops): (Batch, Bytes)) {
         self.backoff_until = cx.env.now() + PROPOSAL_BACKOFF;
         cx.shared.has_requeued = true;
-        let mut reader = BatchReader::new(batch).expect("the batch was written here");
-        let mut reads = reads.into_iter().peekable();
-        for (pos, waiter) in waiters.into_iter().enumerate() {
+        let mut reader = BatchReader::new(&ops).expect("the batch was written here");
+        let mut reads = batch.reads.into_iter().peekable();
+        for (pos, waiter) in batch.waiters.into_iter().enumerate() {
             let Ok(Some((from, op))) = reader.next() else { unreachable!("the batch was written here") };
             if let Some(from) = from {
-                self.rewind_session(from);
+                self.sessions.rewind(from);
             }
-            let request = if waiter == Waiter::None || waiter == self.pending_reader {
+            let request = if waiter == Waiter::None || waiter == self.proposals.pending_reader {
                 None
             } else if let Waiter::Participant(token) = waiter {
                 self.step_participant(cx, twophase::participant::Input::NotProposed { token });
@@ -466,6 +354,8 @@ impl Replica {
                 cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
             }
         }
+        // Reattach the barriers to the entries still in flight.
+        batch.barriers.into_iter().for_each(|token| self.barrier(cx, token));
     }
 
     // Replication.
@@ -495,14 +385,14 @@ impl Replica {
                 self.effects = effects;
             }
         }
-        self.record_commit(cx.env.now());
+        self.lag.record(&self.raft, cx.env.now(), self.is_applying());
     }
 
     /// Whether the open batch waits for more commands: one entry for many is cheaper than many entries.
     fn defers_batch(&self, env: &mut Env) -> bool {
         let now = env.now();
         match self.raft.progress().count() {
-            _ if !(1..LINGER_OPS_MAX).contains(&self.batch_waiters.len()) => false,
+            _ if !(1..LINGER_OPS_MAX).contains(&self.proposals.open_count()) => false,
             1 => env.disk_mut().group_commit_mut().may_defer(self.group),
             _ => self.is_serving() && env.disk_mut().quorum_commit.may_defer(self.group, now),
         }
@@ -512,7 +402,7 @@ impl Replica {
         match effect {
             Effect::Send(message) => cx.env.send_raft(self.group, message),
             Effect::Persist { token, hard_state, entries } => {
-                self.prefetch_values(cx, entries.iter());
+                self.value_loader().prefetch_values(cx, entries.iter());
                 self.persist(cx.env, token, hard_state, entries)
             }
             Effect::Apply { entries } if self.is_applying() => self.unapplied.extend(entries),
@@ -538,11 +428,11 @@ impl Replica {
     }
 
     fn persist(&mut self, env: &mut Env, token: u64, state: Option<HardState>, entries: Vec<Entry>) {
-        self.log_bytes += entries.iter().map(|entry| entry.weight() as u64).sum::<u64>();
+        self.snapshots.add_log_bytes(entries.iter().map(|entry| entry.weight() as u64).sum());
         if let Some(state) = state {
             env.append_to_wal(DiskOp::HardState { group: self.group, state });
         }
-        let needs_sync = entries.first().is_some_and(|first| first.index <= self.sync_through);
+        let needs_sync = entries.first().is_some_and(|first| self.proposals.needs_sync_from(first.index));
         if needs_sync || !self.id().is_local() {
             env.fsync_mut().require_sync();
         }
@@ -560,78 +450,26 @@ impl Replica {
             }
         }
         cx.shared.update_leader_hint(cx.env, self.group, term, leader.map(|replica| replica.node));
-        self.serves_at = None;
+        self.clock.cancel_take_over();
         self.split.lose_leadership();
-        self.forward_all_reads(cx);
-        self.close_sessions(cx);
+        self.follower().forward_all_reads(cx);
+        self.sessions.close(self.group, cx);
         self.stop_participating(cx);
         // Gateways register their blocked commands again with the next leader.
         self.wait_queue = WaitQueue::default();
     }
 
-    /// Takes the waiters, reads and barriers of `entry`. Proposals that another leader's entry has
-    /// overwritten are failed: terms only grow along a log, so no entry of an earlier term can follow it.
-    fn take_proposal(&mut self, cx: &mut Context, entry: &Entry) -> (Vec<Waiter>, Vec<PlacedRead>, Vec<u64>) {
-        while let Some(first) = self.inflight.front() {
-            if first.index == entry.index && first.term == entry.term {
-                let Some(found) = self.inflight.pop_front() else { break };
-                if let Payload::Command(batch) = &entry.payload {
-                    record_slow_batch(cx, batch, &found.waiters, (self.group, found.since, found.index));
-                }
-                self.admission.release(found.memory);
-                let now = cx.env.now();
-                cx.env.disk_mut().quorum_commit.handle_applied(self.group, found.index, now);
-                return (found.waiters, found.reads, found.barriers);
-            }
-            if first.index > entry.index && first.term >= entry.term {
-                break;
-            }
-            base::mark!("proposal_overwritten_by_another_leader");
-            let Some(mut lost) = self.inflight.pop_front() else { break };
-            self.admission.release(std::mem::take(&mut lost.memory));
-            let readers = lost.reads.iter().map(|(_, read)| read.waiter);
-            // After leadership is lost, the participant waits for nothing, so its waiters need no special
-            // handling.
-            for waiter in lost.waiters.iter().copied().chain(readers) {
-                cx.complete(self.group, waiter, Outcome::NotLeader(None));
-            }
-        }
-        Default::default()
-    }
-
-    /// Fails all proposals in flight, whose outcome can't be known here after a snapshot has replaced the
-    /// state.
-    pub(crate) fn fail_inflight(&mut self, cx: &mut Context) {
-        cx.shared.has_lost_events |= !self.inflight.is_empty() && !self.group.is_meta();
-        for inflight in std::mem::take(&mut self.inflight) {
-            self.admission.release(inflight.memory);
-            // Forwarded writes are resent when no reply comes, and the group's session table knows whether
-            // they were executed.
-            let has_no_session = |waiter: &Waiter| !matches!(waiter, Waiter::Forwarded { .. });
-            for waiter in inflight.waiters.into_iter().filter(has_no_session) {
-                cx.complete(self.group, waiter, Outcome::Unknown);
-            }
-            for (_, read) in inflight.reads {
-                cx.complete(self.group, read.waiter, Outcome::NotLeader(None));
-            }
-        }
-    }
-
     /// Completes every waiter before this replica is destroyed, which may happen between two flushes.
     pub(crate) fn shut_down(&mut self, cx: &mut Context) {
         self.discard_held_results(cx);
-        self.close_sessions(cx);
+        self.sessions.close(self.group, cx);
         self.stop_participating(cx);
-        if !self.batch.is_empty() {
-            let batch = self.batch.finish(self.last_time, 0);
-            let memory = std::mem::take(&mut self.admission.batch);
-            self.admission.release(memory);
-            let (waiters, reads) =
-                (std::mem::take(&mut self.batch_waiters), std::mem::take(&mut self.batch_reads));
-            self.requeue_batch(cx, &batch, waiters, reads);
+        if self.proposals.has_open_batch() {
+            let abandoned = self.proposals.abandon_batch(self.clock.last_time());
+            self.requeue_batch(cx, abandoned);
         }
-        self.fail_inflight(cx);
-        self.forward_all_reads(cx);
+        self.proposals.fail_inflight(cx);
+        self.follower().forward_all_reads(cx);
     }
 
     // Timeouts and checks.
@@ -639,34 +477,8 @@ impl Replica {
     /// Times out the waiters of in-flight proposals. The proposals may still be executed.
     pub(crate) fn time_out(&mut self, cx: &mut Context, is_late: impl Fn(Waiter, Time) -> bool) {
         // A long write is committed, and its result will come.
-        if self.is_applying() && !self.values.is_waiting() {
-            return;
-        }
-        // Skip the scan while entries commit promptly.
-        if self.inflight.front().is_none_or(|first| cx.env.now().since(first.since) < TIMEOUT_SCAN_AFTER) {
-            return;
-        }
-        for inflight in &mut self.inflight {
-            let since = inflight.since;
-            // Another leader may have committed the entry, whose events only this replica emits.
-            if !self.raft.is_leader() && !self.group.is_meta() && cx.env.now().since(since) > MESSAGE_TIMEOUT
-            {
-                cx.shared.has_lost_events |= !std::mem::replace(&mut inflight.is_overdue, true);
-            }
-            // The participant must learn of its proposals whenever they are applied.
-            let is_expired =
-                |waiter: &Waiter| !matches!(waiter, Waiter::Participant(_)) && is_late(*waiter, since);
-            for waiter in inflight.waiters.iter_mut().filter(|waiter| is_expired(waiter)) {
-                cx.complete(self.group, std::mem::replace(waiter, Waiter::None), Outcome::Unknown);
-            }
-            let (expired, rest) = std::mem::take(&mut inflight.reads)
-                .into_iter()
-                .partition(|(_, read)| is_expired(&read.waiter));
-            inflight.reads = rest;
-            let expired: Vec<PlacedRead> = expired;
-            for (_, read) in expired {
-                cx.complete(self.group, read.waiter, Outcome::NotLeader(None));
-            }
+        if !self.is_applying() || self.values.is_waiting() {
+            self.proposals.time_out(cx, self.raft.is_leader(), is_late);
         }
     }
 
@@ -678,4 +490,9 @@ impl Replica {
             self.raft.release_cached(self.machine.applied());
         }
     }
+}
+
+/// Whether this replica belongs to a shard, that is, to neither the meta group nor the local group.
+pub(crate) fn is_shard(group: GroupId, raft: &Raft) -> bool {
+    !group.is_meta() && !raft.id().is_local()
 }

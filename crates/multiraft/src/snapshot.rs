@@ -4,12 +4,14 @@
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{Index, Time};
+use crate::replica::split::SplitState;
+use base::{GroupId, Index, Time};
 use create::SnapshotWriter;
 use env::{Env, Io};
 use export::SnapshotLease;
 use fetch::ChunkFetcher;
 use install::{PartialSnapshot, SnapshotInstall};
+use shard::StateMachine;
 use storage::SnapshotRecord;
 
 mod backup;
@@ -24,6 +26,9 @@ mod repair;
 /// One replica's snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
+    group: GroupId,
+    /// Log bytes since the last snapshot.
+    log_bytes: u64,
     /// The snapshot being created.
     writer: Option<SnapshotWriter>,
     /// The unwritten chunks of the snapshot being created, or the chunks of a snapshot in memory.
@@ -60,6 +65,88 @@ pub(crate) struct Snapshots {
     pinned_until: Time,
 }
 
+impl Snapshots {
+    pub(crate) fn new(group: GroupId) -> Self {
+        Self { group, ..Self::default() }
+    }
+
+    #[inline]
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.log_bytes
+    }
+
+    #[inline]
+    pub(crate) fn add_log_bytes(&mut self, bytes: u64) {
+        self.log_bytes += bytes;
+    }
+
+    /// Whether a snapshot is requested, or being written, installed or repaired.
+    #[inline]
+    pub(crate) fn has_work(&self, machine: &StateMachine) -> bool {
+        self.writer.is_some()
+            || self.install.is_some()
+            || self.partial.is_some()
+            || self.repair.is_some()
+            || self.is_corrupt
+            || self.postponed_install.is_some()
+            || (self.is_requested && machine.applied() > self.newest.index)
+    }
+
+    /// Keeps the current snapshot from being replaced for a while, because somebody is reading it.
+    pub(crate) fn keep(&mut self, now: Time) {
+        self.chunk_served_at = now;
+    }
+
+    /// Aborts the snapshot being written, if any, and schedules another.
+    pub(crate) fn postpone(&mut self, machine: &mut StateMachine, env: &mut Env) {
+        self.is_requested |= self.is_creating();
+        self.abort(machine, env);
+    }
+
+    /// Records the newest durable snapshot.
+    pub(crate) fn set_newest(
+        &mut self,
+        machine: &StateMachine,
+        split: &SplitState,
+        record: SnapshotRecord,
+        is_clean: bool,
+    ) {
+        self.bytes = record.chunks.iter().map(|chunk| chunk.bytes).sum();
+        self.memory_bytes = if record.is_inherited() { 0 } else { machine.memory_bytes() };
+        self.is_requested = record.is_inherited() || split.is_log_needed;
+        self.newest = record;
+        self.is_corrupt = false;
+        self.is_clean = is_clean;
+        self.repair = None;
+    }
+
+    /// Asks for a new snapshot, even of the same state. Returns false if a snapshot was already requested.
+    pub(crate) fn replace(&mut self, machine: &StateMachine) -> bool {
+        self.is_corrupt |= machine.applied() == self.newest.index && !self.newest.is_inherited();
+        !std::mem::replace(&mut self.is_requested, true)
+    }
+
+    /// Estimates how much larger the next snapshot will be than the last.
+    fn growth(&self, machine: &StateMachine) -> u64 {
+        machine.memory_bytes().saturating_sub(self.memory_bytes)
+    }
+
+    /// Records the state's size after an entry.
+    pub(crate) fn record_peak(&mut self, machine: &StateMachine) {
+        self.peak_bytes = self.peak_bytes.max(machine.data_bytes());
+    }
+
+    /// How many more bytes than this replica a new replica would hold for a while, as it replays the log.
+    pub(crate) fn replay_excess_bytes(&self, machine: &StateMachine) -> u64 {
+        self.peak_bytes.saturating_sub(machine.data_bytes())
+    }
+
+    /// Asks for a new snapshot, as soon as there is something new to cover.
+    pub(crate) fn request(&mut self) {
+        self.is_requested = true;
+    }
+}
+
 impl MultiRaft {
     /// Whether snapshots are on hold, because the last snapshot ran out of disk space.
     pub fn are_snapshots_on_hold(&self, now: Time) -> bool {
@@ -76,7 +163,7 @@ impl MultiRaft {
             let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
             // An export may have started several snapshots.
             if !in_progress {
-                replica.advance_snapshot(&mut self.shared.context(io));
+                replica.snapshots.advance(&mut replica.machine, &mut self.shared.context(io));
             }
             in_progress |= replica.is_snapshotting();
         }
@@ -89,11 +176,14 @@ impl MultiRaft {
                 return;
             }
             let replica = self.replicas[group.0 as usize].active_mut().filter(|replica| {
-                may_grow || replica.snapshot_growth() == 0 || replica.frees_spill_files(io.env)
+                may_grow
+                    || replica.snapshots.growth(&replica.machine) == 0
+                    || frees_spill_files(&replica.machine, io.env)
             });
             let Some(replica) = replica else { continue };
             let pinned = self.disk.pinned.contains(&replica.group);
-            in_progress = replica.begin_snapshot_if_due(&mut self.shared.context(io), log_bytes_max, pinned);
+            in_progress =
+                replica.snapshot_starter().begin_if_due(&mut self.shared.context(io), log_bytes_max, pinned);
             if in_progress {
                 self.last_snapshotted = group;
                 self.shared.wake(group);
@@ -108,7 +198,8 @@ impl MultiRaft {
         if segments <= env.config().log_segments_max {
             return false;
         }
-        let data_bytes: u64 = self.replicas().map(|it| it.snapshots.bytes + it.snapshot_growth()).sum();
+        let data_bytes: u64 =
+            self.replicas().map(|it| it.snapshots.bytes + it.snapshots.growth(&it.machine)).sum();
         let full_bytes = self.disk.log_bytes / u64::from(segments) * u64::from(segments - 1);
         let lacks_room = env.system_stats().disk_free_bytes.is_some_and(|free| free < data_bytes);
         !env.config().log_grows_with_data || lacks_room || full_bytes >= data_bytes / 2
@@ -119,7 +210,7 @@ impl MultiRaft {
     /// snapshots after a deletion need.
     fn snapshots_may_grow(&self, env: &Env) -> bool {
         let replicas = || self.replicas();
-        let growth = || replicas().map(Replica::snapshot_growth).sum::<u64>();
+        let growth = || replicas().map(|it| it.snapshots.growth(&it.machine)).sum::<u64>();
         let largest = || replicas().map(|replica| replica.snapshots.bytes).max().unwrap_or(0);
         !env.disk().lacks_space() || growth() + largest() <= env.system_stats().disk_free_bytes.unwrap_or(0)
     }
@@ -131,78 +222,14 @@ impl Replica {
     pub fn snapshot(&self) -> &SnapshotRecord {
         &self.snapshots.newest
     }
+}
 
-    /// Whether a snapshot is requested, or being written, installed or repaired.
-    #[inline]
-    pub(crate) fn has_snapshot_work(&self) -> bool {
-        let Snapshots { writer, install, partial, repair, postponed_install, is_requested, newest, .. } =
-            &self.snapshots;
-        writer.is_some()
-            || install.is_some()
-            || partial.is_some()
-            || repair.is_some()
-            || self.snapshots.is_corrupt
-            || postponed_install.is_some()
-            || (*is_requested && self.machine.applied() > newest.index)
-    }
+/// Whether this replica's next snapshot fits on the disk, and frees spill files. That space returns
+/// without waiting for the other groups' snapshots.
+fn frees_spill_files(machine: &StateMachine, env: &Env) -> bool {
+    spilled_bytes(machine) > 0 && machine.memory_bytes() <= env.system_stats().disk_free_bytes.unwrap_or(0)
+}
 
-    /// Keeps the current snapshot from being replaced for a while, because somebody is reading it.
-    pub(crate) fn keep_snapshot(&mut self, now: Time) {
-        self.snapshots.chunk_served_at = now;
-    }
-
-    /// Aborts the snapshot being written, if any, and schedules another.
-    pub(crate) fn postpone_snapshot(&mut self, env: &mut Env) {
-        self.snapshots.is_requested |= self.is_snapshotting();
-        self.abort_snapshot(env);
-    }
-
-    /// Records the newest durable snapshot.
-    pub(crate) fn set_snapshot(&mut self, record: SnapshotRecord, is_clean: bool) {
-        self.snapshots.bytes = record.chunks.iter().map(|chunk| chunk.bytes).sum();
-        self.snapshots.memory_bytes = if record.is_inherited() { 0 } else { self.machine.memory_bytes() };
-        self.snapshots.is_requested = record.is_inherited() || self.split.is_log_needed;
-        self.snapshots.newest = record;
-        self.snapshots.is_corrupt = false;
-        self.snapshots.is_clean = is_clean;
-        self.snapshots.repair = None;
-    }
-
-    /// Whether this replica's next snapshot fits on the disk, and frees spill files. That space returns
-    /// without waiting for the other groups' snapshots.
-    fn frees_spill_files(&self, env: &Env) -> bool {
-        self.spilled_bytes() > 0
-            && self.machine.memory_bytes() <= env.system_stats().disk_free_bytes.unwrap_or(0)
-    }
-
-    pub(crate) fn spilled_bytes(&self) -> u64 {
-        self.machine.keyspace().map_or(0, keyspace::Keyspace::spilled_bytes)
-    }
-
-    /// Asks for a new snapshot, even of the same state. Returns false if a snapshot was already requested.
-    pub(crate) fn replace_snapshot(&mut self) -> bool {
-        self.snapshots.is_corrupt |=
-            self.machine.applied() == self.snapshots.newest.index && !self.is_inherited();
-        !std::mem::replace(&mut self.snapshots.is_requested, true)
-    }
-
-    /// Estimates how much larger the next snapshot will be than the last.
-    fn snapshot_growth(&self) -> u64 {
-        self.machine.memory_bytes().saturating_sub(self.snapshots.memory_bytes)
-    }
-
-    /// Records the state's size after an entry.
-    pub(crate) fn record_peak(&mut self) {
-        self.snapshots.peak_bytes = self.snapshots.peak_bytes.max(self.machine.data_bytes());
-    }
-
-    /// How many more bytes than this replica a new replica would hold for a while, as it replays the log.
-    pub(crate) fn replay_excess_bytes(&self) -> u64 {
-        self.snapshots.peak_bytes.saturating_sub(self.machine.data_bytes())
-    }
-
-    /// Asks for a new snapshot, as soon as there is something new to cover.
-    pub(crate) fn request_snapshot(&mut self) {
-        self.snapshots.is_requested = true;
-    }
+pub(crate) fn spilled_bytes(machine: &StateMachine) -> u64 {
+    machine.keyspace().map_or(0, keyspace::Keyspace::spilled_bytes)
 }

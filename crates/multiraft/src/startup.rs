@@ -157,11 +157,11 @@ impl MultiRaft {
         if self.quarantined.contains(&group) {
             replica.raft.mark_contradicted(env.now());
         }
-        replica.log_bytes = log_bytes;
+        replica.snapshots.add_log_bytes(log_bytes);
         replica.applied_term = record.term;
-        replica.restore_partial(recovered.partial, env.now());
+        replica.snapshots.restore_partial(recovered.partial, env.now());
         let is_clean = replica.machine.is_fully_committed();
-        replica.set_snapshot(record, is_clean);
+        replica.snapshots.set_newest(&replica.machine, &replica.split, record, is_clean);
         self.activate_replica(env, replica);
     }
 

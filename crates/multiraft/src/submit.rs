@@ -56,22 +56,28 @@ impl MultiRaft {
         self.preserve_order(io, group);
         self.free_memory_for(io, group, op);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
-            replica.record_attempt(&mut self.shared.context(io), op);
+            replica.wakeups().record_attempt(&mut self.shared.context(io), op);
             if io.env.disk().is_full() {
                 let error = io.env.disk().refusal();
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
             } else if let Op::Command(invocation) = op
-                && let Some(reply) = replica.queueing_reply(invocation)
+                && let Some(reply) = replica.wakeups().queueing_reply(invocation)
             {
                 self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(reply)));
             } else if self.shared.needs_admission(io.env)
-                && let Err(rejection) = replica.admit(&mut self.shared.context(io), op)
+                && let Err(rejection) = replica.admission().admit(&mut self.shared.context(io), op)
             {
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(rejection));
-            } else if replica.blocks_write(op) {
+            } else if replica.locks().blocks_write(op) {
                 let mut bytes = Vec::new();
                 encode_op(&mut bytes, op);
-                replica.park(&mut self.shared.context(io), waiter, Request::Write(bytes.into()));
+                replica.txns.park(
+                    replica.group,
+                    &replica.machine,
+                    &mut self.shared.context(io),
+                    waiter,
+                    Request::Write(bytes.into()),
+                );
             } else {
                 replica.write(&mut self.shared.context(io), waiter, op);
             }
@@ -153,7 +159,8 @@ impl MultiRaft {
         yields: &mut bool,
     ) -> Option<LocalRead> {
         let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
-        if replica.blocks_read(invocation) || replica.yields_to_waiter(invocation, yields) {
+        if replica.locks().blocks_read(invocation) || replica.wait_queue.yields_to_waiter(invocation, yields)
+        {
             return None;
         }
         let machine = &replica.machine;
@@ -170,7 +177,7 @@ impl MultiRaft {
         }
         let cx = &mut self.shared.context(io);
         let time = replica.read_time(cx, || shows_time(invocation.spec))?;
-        Some(LocalRead { group, time, round: replica.confirm(cx) })
+        Some(LocalRead { group, time, round: cx.confirm(replica.group, &mut replica.raft) })
     }
 
     /// Executes a read that `begin_local_read` has just permitted, and appends its reply to `out`.

@@ -103,20 +103,24 @@ impl MultiRaft {
             let Some(replica) = self.replicas[index].active_mut() else { continue };
             replica.tick_install(&mut self.shared.context(io), wanted);
             replica.trim_log_cache(io.env.config());
-            replica.tick_wait_queue(&mut self.shared.context(io));
+            replica.wakeups().tick(&mut self.shared.context(io));
             // A node with a full disk that finds no successor goes on leading.
             let transfers = (stopping
                 || io.env.disk().lacks_space()
                 || io.env.has_disk_fault()
                 || replica.is_slow_to_take_over(io.env.now())
-                || replica.is_stopped_by_value())
+                || replica.values.is_stopped())
                 && replica.transfer_to_any(&mut self.shared.context(io), primary);
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {
                 if !is_splitting {
                     replica.tick_membership(&mut self.shared.context(io), wanted, needs_removed);
                 }
-                replica.tick_leadership(&mut self.shared.context(io), preferred, LINK_UPTIME_MIN);
-                replica.yield_while_rebuilding(&mut self.shared.context(io), &rebuilding);
+                replica.tick_leadership(
+                    &mut self.shared.context(io),
+                    preferred,
+                    LINK_UPTIME_MIN,
+                    &rebuilding,
+                );
             }
         }
     }

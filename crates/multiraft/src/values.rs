@@ -23,7 +23,7 @@ mod cache;
 mod catching_up;
 pub(crate) mod entries;
 mod fixing;
-mod limits;
+pub(crate) mod limits;
 mod read_queue;
 pub(crate) mod reads;
 mod repair;
@@ -141,7 +141,7 @@ impl MultiRaft {
                 .replica_mut(group)
                 .into_iter()
                 .zip([file])
-                .for_each(|(it, file)| it.adopt_snapshot(token, file.ok())),
+                .for_each(|(it, file)| it.snapshots.adopt(&mut it.machine, token, file.ok())),
             _ => {}
         }
     }
@@ -179,7 +179,7 @@ impl MultiRaft {
                 && !cx.shared.lacks_index_memory(cx.env);
         let failure = task.load_mut().and_then(|load| load.describe_failure());
         if let Some((replica, load)) = replica.as_mut().zip(task.load_mut()) {
-            replica.record_load(cx, load, &self.view);
+            replica.values.record_load(&replica.machine, &mut replica.snapshots, cx, group, load, &self.view);
             // A repaired value must replace its bad copy.
             if fills_cache || load.has_met_damage {
                 replica.machine.install(load);
@@ -190,10 +190,15 @@ impl MultiRaft {
                 cx.shared.values.record_read(id, cx.env.now());
                 reads::finish(cx, group, reader, size, read)
             }
-            (Purpose::Replica(_), _, Some(replica)) => replica.handle_loaded(cx, id, failure),
-            (Purpose::Chunk, ValueTask::Chunk(_, bytes), Some(replica)) => {
-                replica.handle_filled_chunk(cx, id, failure.map_or(Ok(bytes), Err))
+            (Purpose::Replica(_), _, Some(replica)) => {
+                let next = replica.unapplied.front().map(|entry| entry.index);
+                if replica.value_loader().handle_loaded(cx, id, failure, next) {
+                    replica.resume_apply(cx);
+                }
             }
+            (Purpose::Chunk, ValueTask::Chunk(_, bytes), Some(replica)) => replica
+                .snapshots
+                .handle_filled_chunk(&mut replica.machine, cx, id, failure.map_or(Ok(bytes), Err)),
             (Purpose::Digests(asker, id), ValueTask::Digests(_, fork), _) if failure.is_none() => {
                 crate::replica::long_operations::send_digests(cx, asker, id, *fork)
             }
@@ -225,7 +230,7 @@ impl MultiRaft {
         for group in self.due_groups() {
             if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
                 replica.tick_damage(&mut self.shared.context(io));
-                replica.load_indexed_values(&mut self.shared.context(io));
+                replica.value_loader().load_indexed_values(&mut self.shared.context(io));
             }
             self.shared.values.touch(group);
         }

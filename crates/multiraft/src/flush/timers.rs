@@ -123,7 +123,8 @@ impl ReplicaTimer {
     const NONE: Self = Self { protocols: Time::MAX, expiry: Time::MAX };
 
     fn of(replica: &Replica, env: &Env) -> Self {
-        let deadlines = [replica.raft.deadline(), replica.txns.participant.deadline(), replica.serves_at];
+        let deadlines =
+            [replica.raft.deadline(), replica.txns.participant.deadline(), replica.clock.deadline()];
         let protocols = deadlines.into_iter().flatten().min();
         Self {
             protocols: protocols.unwrap_or(Time::MAX),

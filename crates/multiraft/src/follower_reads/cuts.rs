@@ -4,10 +4,10 @@
 //! the parts show each transaction whole or not at all, as in a split local read. If one part fails, the
 //! whole cut fails.
 
-use super::{is_locked, suits_followers};
+use super::queue::permits_read;
+use super::{Follower, is_locked, suits_followers};
 use crate::groups::MultiRaft;
 use crate::indexes::ForkRequest;
-use crate::replica::Replica;
 use crate::shared::Context;
 use base::{GroupId, MappingEpoch};
 use bytes::Bytes;
@@ -183,7 +183,7 @@ impl MultiRaft {
     }
 }
 
-impl Replica {
+impl Follower<'_> {
     /// Reads one part of a cut at `point`, which this replica has reached. Fails the cut if that isn't
     /// possible.
     pub(super) fn end_part(&mut self, cx: &mut Context, part: Part, point: Option<Point>) {
@@ -192,8 +192,9 @@ impl Replica {
         // taken.
         let point = point.filter(|point| point.term == self.raft.term());
         let point = point.filter(|point| match &part.work {
-            Work::Operations(it) => decode(it)
-                .is_some_and(|op| self.permits_read(cx.shared, &op, point) && !is_cold(&self.machine, &op)),
+            Work::Operations(it) => decode(it).is_some_and(|op| {
+                permits_read(self.machine, cx.shared, &op, point) && !is_cold(self.machine, &op)
+            }),
             Work::Fork(_) => true,
         });
         let input = point.map(|Point { time, .. }| cx.shared.read_input(cx.env, time));
@@ -207,7 +208,7 @@ impl Replica {
                 outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
             }
             Work::Fork(request) => request
-                .execute(&mut self.machine, input.time)
+                .execute(self.machine, input.time)
                 .map(|it| result.forks.insert(part.position, it))
                 .is_some(),
         });

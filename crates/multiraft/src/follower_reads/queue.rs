@@ -4,8 +4,7 @@
 //! back. Once a read is forwarded, its client's later reads are forwarded too.
 
 use super::cuts::{Cuts, Part};
-use super::is_locked;
-use crate::replica::Replica;
+use super::{Follower, is_locked};
 use crate::replica::long_operations::start_long_read;
 use crate::replica::read::shows_time;
 use crate::shared::{Context, Shared};
@@ -19,6 +18,7 @@ use env::api::{ClientId, LongWork};
 use env::request::{Outcome, ReplyTicket, Request, Waiter};
 use env::trace::record::Kind;
 use env::wire::reads::Point;
+use shard::StateMachine;
 use shard::op::{Invocation, Op, decode_op, encode_invocation};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -99,6 +99,55 @@ impl ReadQueue {
         }
         (self.batches.back_mut().expect("there is one"), !is_open)
     }
+
+    #[inline]
+    pub(super) fn lags(&self, machine: &StateMachine, now: Time) -> bool {
+        let (index, time) = self.lags_until;
+        machine.applied() < index || now < time
+    }
+
+    /// Closes the open batch, and records the request for its grant.
+    pub(super) fn close_batch(&mut self, group: GroupId, cx: &mut Context, request: SentRequest) {
+        if let Some(batch @ Batch { state: BatchState::Open, .. }) = self.batches.back_mut() {
+            batch.state = BatchState::Requested(request);
+            batch.trace(cx.env, &cx.shared.follower_reads.cuts, group, Kind::Asked, request.leader);
+        }
+    }
+
+    /// Records the leader's answer to the requests up to `number`. Counts their batches' parts in `parts`, by
+    /// cut.
+    pub(super) fn record_grant(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context,
+        number: u64,
+        point: Option<Point>,
+        parts: &mut BTreeMap<u64, usize>,
+    ) {
+        for batch in &mut self.batches {
+            let BatchState::Requested(request) = batch.state else { continue };
+            if request.number > number {
+                break;
+            }
+            let grant = point.map(|point| Granted { request, point, arrived_at: cx.env.now() });
+            batch.state = grant.map_or(BatchState::Refused, BatchState::Granted);
+            batch.parts.iter().for_each(|part| *parts.entry(part.cut).or_default() += 1);
+            batch.trace(cx.env, &cx.shared.follower_reads.cuts, group, Kind::Replied, request.leader);
+        }
+    }
+
+    pub(super) fn forward_reads_of(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context,
+        clients: &BTreeSet<ClientId>,
+    ) {
+        for Batch { reads, queries, .. } in &mut self.batches {
+            for (ticket, range) in reads.extract_if(.., |(ticket, _)| clients.contains(&ticket.client())) {
+                forward(cx, group, ticket, &queries[range]);
+            }
+        }
+    }
 }
 
 impl Batch {
@@ -119,49 +168,7 @@ impl Batch {
     }
 }
 
-impl Replica {
-    #[inline]
-    pub(super) fn lags(&self, now: Time) -> bool {
-        let (index, time) = self.read_queue.lags_until;
-        self.machine.applied() < index || now < time
-    }
-
-    /// Whether the replica's data is complete, and exactly matches its applied index.
-    #[inline]
-    pub(super) fn is_between_entries(&self) -> bool {
-        let is_changing = self.is_applying() || self.is_loading();
-        !is_changing && !self.raft.is_contradicted() && self.machine.keyspace().is_some()
-    }
-
-    /// Closes the open batch, and records the request for its grant.
-    pub(super) fn close_batch(&mut self, cx: &mut Context, request: SentRequest) {
-        if let Some(batch @ Batch { state: BatchState::Open, .. }) = self.read_queue.batches.back_mut() {
-            batch.state = BatchState::Requested(request);
-            batch.trace(cx.env, &cx.shared.follower_reads.cuts, self.group, Kind::Asked, request.leader);
-        }
-    }
-
-    /// Records the leader's answer to the requests up to `number`. Counts their batches' parts in `parts`, by
-    /// cut.
-    pub(super) fn record_grant(
-        &mut self,
-        cx: &mut Context,
-        number: u64,
-        point: Option<Point>,
-        parts: &mut BTreeMap<u64, usize>,
-    ) {
-        for batch in &mut self.read_queue.batches {
-            let BatchState::Requested(request) = batch.state else { continue };
-            if request.number > number {
-                break;
-            }
-            let grant = point.map(|point| Granted { request, point, arrived_at: cx.env.now() });
-            batch.state = grant.map_or(BatchState::Refused, BatchState::Granted);
-            batch.parts.iter().for_each(|part| *parts.entry(part.cut).or_default() += 1);
-            batch.trace(cx.env, &cx.shared.follower_reads.cuts, self.group, Kind::Replied, request.leader);
-        }
-    }
-
+impl Follower<'_> {
     /// Ends the batches whose point is reached or whose grant was refused. Call this after every applied
     /// entry.
     #[inline]
@@ -190,20 +197,12 @@ impl Replica {
         }
     }
 
-    pub(super) fn forward_reads_of(&mut self, cx: &mut Context, clients: &BTreeSet<ClientId>) {
-        for Batch { reads, queries, .. } in &mut self.read_queue.batches {
-            for (ticket, range) in reads.extract_if(.., |(ticket, _)| clients.contains(&ticket.client())) {
-                forward(cx, self.group, ticket, &queries[range]);
-            }
-        }
-    }
-
     fn is_at(&self, point: &Point) -> bool {
         let is_exact = (self.machine.applied(), self.applied_term) == (point.index, point.term);
         // Requests may have overtaken each other.
         let is_rising = |last: Granted| (last.point.index, last.point.time) <= (point.index, point.time);
         (is_exact || base::bug!(self.machine.bugs().reads.reads_past_point))
-            && self.is_between_entries()
+            && self.is_between_entries
             && self.read_queue.reached.is_none_or(is_rising)
     }
 
@@ -212,7 +211,7 @@ impl Replica {
     fn end_first_batch(&mut self, cx: &mut Context, grant: Option<Granted>) {
         let Some(Batch { reads, queries, parts, .. }) = self.read_queue.batches.pop_front() else { return };
         self.read_queue.reached = grant.or(self.read_queue.reached);
-        self.begin_follower_reads(cx.env, cx.shared);
+        self.begin_reads(cx.env, cx.shared);
         let keeps_order = !base::bug!(self.machine.bugs().reads.successors_stay);
         let mut forwarded = BTreeSet::new();
         for (ticket, range) in reads {
@@ -224,29 +223,10 @@ impl Replica {
             }
         }
         if !forwarded.is_empty() {
-            self.forward_reads_of(cx, &forwarded);
+            self.read_queue.forward_reads_of(self.group, cx, &forwarded);
         }
         parts.into_iter().for_each(|part| self.end_part(cx, part, grant.map(|it| it.point)));
-        self.end_follower_reads(cx.env, cx.shared);
-    }
-
-    /// Whether this follower may execute a read at `point`: no lock, routing change or need for the leader is
-    /// in the way.
-    #[inline]
-    pub(super) fn permits_read(&self, shared: &Shared, op: &Op<'_>, point: &Point) -> bool {
-        let (machine, bugs) = (&self.machine, self.machine.bugs().reads);
-        let needs_leader = |read: &Invocation<'_>| {
-            let is_popped =
-                matches!(read.spec.group, Group::List | Group::SortedSet | Group::Geo | Group::Stream);
-            point.has_woken && (is_popped || read.spec.group == Group::Generic)
-                || !point.is_time_current && read.spec.scope == Scope::Keys && shows_time(read.spec)
-                || !shared.can_report_accesses(read)
-        };
-        !is_locked(machine, op)
-            && (!machine.checks_routing()
-                || machine.routing_error(op).is_none()
-                || base::bug!(bugs.ignores_routing))
-            && !op.commands().iter().any(needs_leader)
+        self.end_reads(cx.env, cx.shared);
     }
 
     /// Executes a read under `grant`, and returns true. Returns false if the read must be forwarded.
@@ -263,7 +243,7 @@ impl Replica {
         // Limit the replies in one flush. The other reads are forwarded, and the link from the leader paces
         // them, so that their clients have time to read.
         let has_room = cx.shared.follower_reads.reply_bytes < cx.env.config().client_output_bytes_max / 8;
-        if !has_room || !self.permits_read(cx.shared, op, point) {
+        if !has_room || !permits_read(self.machine, cx.shared, op, point) {
             return false;
         }
         base::mark!("read_at_follower");
@@ -281,7 +261,7 @@ impl Replica {
         let time =
             if base::bug!(self.machine.bugs().reads.uses_own_clock) { cx.env.wall() } else { point.time };
         let (input, bytes_max) = (cx.shared.read_input(cx.env, time), cx.env.config().inline_work_bytes_max);
-        if start_if_cold(&mut self.machine, cx, (self.group, Reader::Waiter(waiter)), op, time) {
+        if start_if_cold(self.machine, cx, (self.group, Reader::Waiter(waiter)), op, time) {
             base::mark!("cold_read_at_follower");
         } else if self.machine.is_long_command(read, bytes_max)
             && let Some(fork) = self.machine.fork_read(op, &Bytes::copy_from_slice(query), input, bytes_max)
@@ -308,4 +288,23 @@ fn forward(cx: &mut Context, group: GroupId, ticket: ReplyTicket, query: &[u8]) 
     cx.shared.has_requeued = true;
     let read = Request::Read(Bytes::copy_from_slice(query));
     cx.complete(group, Waiter::Client(ticket), Outcome::NotLeader(Some(read)));
+}
+
+/// Whether this follower may execute a read at `point`: no lock, routing change or need for the leader is
+/// in the way.
+#[inline]
+pub(super) fn permits_read(machine: &StateMachine, shared: &Shared, op: &Op<'_>, point: &Point) -> bool {
+    let (machine, bugs) = (machine, machine.bugs().reads);
+    let needs_leader = |read: &Invocation<'_>| {
+        let is_popped =
+            matches!(read.spec.group, Group::List | Group::SortedSet | Group::Geo | Group::Stream);
+        point.has_woken && (is_popped || read.spec.group == Group::Generic)
+            || !point.is_time_current && read.spec.scope == Scope::Keys && shows_time(read.spec)
+            || !shared.can_report_accesses(read)
+    };
+    !is_locked(machine, op)
+        && (!machine.checks_routing()
+            || machine.routing_error(op).is_none()
+            || base::bug!(bugs.ignores_routing))
+        && !op.commands().iter().any(needs_leader)
 }

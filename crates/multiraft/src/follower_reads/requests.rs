@@ -78,7 +78,7 @@ impl MultiRaft {
             if let Some(leader) = self.leader_of(io.env, group).filter(|it| *it != io.env.me()) {
                 by_leader.entry(leader).or_default().push(group);
             } else if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
-                replica.forward_all_reads(&mut self.shared.context(io));
+                replica.follower().forward_all_reads(&mut self.shared.context(io));
             }
         }
         for (leader, groups) in by_leader {
@@ -89,7 +89,7 @@ impl MultiRaft {
             let request = SentRequest { number, leader, sent_at: now, epoch: self.view.swaps.epoch() };
             for group in &groups {
                 if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
-                    replica.close_batch(&mut self.shared.context(io), request);
+                    replica.read_queue.close_batch(replica.group, &mut self.shared.context(io), request);
                 }
             }
             let id = RequestId { incarnation: io.env.session().incarnation, number };
@@ -122,14 +122,20 @@ impl MultiRaft {
         for (group, point) in &points {
             if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
             {
-                replica.record_grant(&mut self.shared.context(io), id.number, *point, &mut parts);
+                replica.read_queue.record_grant(
+                    replica.group,
+                    &mut self.shared.context(io),
+                    id.number,
+                    *point,
+                    &mut parts,
+                );
             }
         }
         self.shared.follower_reads.cuts.check_grant(io.env, parts, self.view.as_of >= catalog);
         for (group, _) in points {
             if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
             {
-                replica.serve_granted_reads(&mut self.shared.context(io));
+                replica.follower().serve_granted_reads(&mut self.shared.context(io));
                 if matches!(replica.read_queue.first_state(), Some(BatchState::Granted(_))) {
                     set_earlier(&mut self.shared.follower_reads.requests.expire_at, now + CATCH_UP_TIME);
                 }
@@ -150,7 +156,7 @@ impl MultiRaft {
                     let is_late = now.since(request.sent_at) >= timeout.min(config.request_timeout / 2);
                     if is_late || leader != Some(request.leader) {
                         base::mark!("grant_given_up");
-                        replica.forward_all_reads(&mut self.shared.context(io));
+                        replica.follower().forward_all_reads(&mut self.shared.context(io));
                     }
                 }
                 // Wait if the group is dirty, because the entries that have arrived are applied in this
@@ -163,7 +169,7 @@ impl MultiRaft {
                 Some(BatchState::Granted(grant)) => {
                     base::mark!("follower_lags_behind_its_grant");
                     replica.read_queue.record_lag(grant.point.index, now);
-                    replica.forward_all_reads(&mut self.shared.context(io));
+                    replica.follower().forward_all_reads(&mut self.shared.context(io));
                 }
                 _ => {}
             }

@@ -1,6 +1,7 @@
 //! Reads with bounded staleness. A follower answers at once if it has reached a grant that it requested
 //! within the last `stale-read-ms`. While such reads arrive, the follower keeps renewing its grant.
 
+use super::queue::permits_read;
 use crate::groups::MultiRaft;
 use base::{Duration, GroupId, MappingEpoch, Time};
 use env::Env;
@@ -76,7 +77,7 @@ impl MultiRaft {
     #[inline]
     pub fn permits_stale_read(&mut self, env: &Env, grant: &StaleGrant, read: &Invocation<'_>) -> bool {
         self.replicas[grant.group.0 as usize].active_mut().is_some_and(|replica| {
-            replica.permits_read(&self.shared, &Op::Command(read.clone()), &grant.point)
+            permits_read(&replica.machine, &self.shared, &Op::Command(read.clone()), &grant.point)
                 && !replica.machine.is_cold_command(read)
                 && !replica.machine.is_long_command(read, env.config().inline_work_bytes_max)
         })
@@ -95,9 +96,9 @@ impl MultiRaft {
         let replica = self.replicas[grant.group.0 as usize].active_mut().expect("it has permitted the read");
         env.counters_mut().stale_reads += 1;
         self.shared.follower_reads.busy.insert(grant.group);
-        replica.begin_follower_reads(env, &self.shared);
+        replica.follower().begin_reads(env, &self.shared);
         replica.machine.read(read, self.shared.read_input(env, grant.point.time), out);
-        replica.end_follower_reads(env, &mut self.shared);
+        replica.follower().end_reads(env, &mut self.shared);
     }
 
     /// Forks an index under a stale grant. Returns `None` unless the grant's shard is the index's only shard.

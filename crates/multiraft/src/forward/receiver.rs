@@ -6,12 +6,14 @@
 use crate::replica::Replica;
 use crate::replica::large_reads::awaits_link;
 use crate::shared::Context;
-use base::{NodeId, SessionId};
+use base::{GroupId, NodeId, SessionId};
 use bytes::Bytes;
 use env::Env;
 use env::request::{Confirmation, Outcome, Waiter};
 use env::trace::record::Kind;
 use env::wire::{ForwardOp, ForwardRequest};
+use raft::Round;
+use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::{Op, RequestId, decode_op, encode_op};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,16 +21,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// A session remembers this many requests that it has rejected for a lock.
 const LOCKED_MAX: usize = 4096;
 
+/// A leader's forwarding sessions, by gateway.
+#[derive(Debug, Default)]
+pub(crate) struct Sessions(BTreeMap<NodeId, SessionState>);
+
 /// This leader's state for one gateway's forwarding session, in the current term.
 #[derive(Debug)]
-pub(crate) struct SessionState {
+struct SessionState {
     session: SessionId,
     /// The sequence number of the last write that was proposed here, or applied before this term.
     last: u64,
     /// The id of the last read that was not a resend.
     last_read: u64,
     /// The last round of heartbeats that one of the session's reads has waited for.
-    pub(crate) last_round: raft::Round,
+    last_round: Round,
     /// Requests waiting for a lock or for the link.
     queued: VecDeque<ForwardRequest>,
     /// The gateway's highest ack watermark. The gateway no longer waits for any write below the watermark.
@@ -48,41 +54,25 @@ impl Replica {
             cx.complete(self.group, waiter, Outcome::NotLeader(None));
             return;
         }
-        let known = self.sessions.get(&request.session.node);
-        if known.is_some_and(|known| known.session.incarnation > request.session.incarnation) {
-            cx.complete(self.group, waiter, Outcome::Unknown);
-            return;
-        }
-        if known.is_none_or(|known| known.session != request.session) {
-            let last = self.machine.last_sequence(request.session);
-            let state = SessionState {
-                session: request.session,
-                last,
-                last_read: 0,
-                last_round: raft::Round::default(),
-                queued: VecDeque::new(),
-                watermark: 0,
-                rejected: BTreeMap::new(),
-                locked: BTreeSet::new(),
-            };
-            self.sessions.insert(request.session.node, state);
-        }
         let session = request.session;
+        if !self.sessions.open(&self.machine, session) {
+            return cx.complete(self.group, waiter, Outcome::Unknown);
+        }
         // A fetch may bypass the queue: its transaction has nothing before it on its connection, and the
         // write that blocks the session may be waiting for that very transaction's locks.
         if let ForwardOp::Read { query, .. } = &request.body
-            && self.queued_of(session).is_some_and(|queued| !queued.is_empty())
+            && self.sessions.has_queued_requests(session.node)
             && matches!(decode_op(&mut &query[..]), Ok(op @ (Op::Fetch(..) | Op::Evaluate(_))) if !self.machine.is_locked(&op))
             && !awaits_link(&mut self.machine, cx.env, &request)
         {
             base::mark!("fetch_bypasses_waiting_session");
             return self.read(cx, waiter, query.clone(), false, request.confirmation);
         }
-        let waits = self.queued_of(session).is_some_and(|queued| !queued.is_empty())
-            || self.must_wait(cx.env, &request);
+        let waits =
+            self.sessions.has_queued_requests(session.node) || must_wait(&mut self.machine, cx.env, &request);
         if !waits {
             _ = self.try_serve(cx, request);
-        } else if let Some(state) = self.sessions.get_mut(&session.node) {
+        } else if let Some(state) = self.sessions.0.get_mut(&session.node) {
             state.queued.push_back(request);
         }
     }
@@ -91,10 +81,11 @@ impl Replica {
     fn try_serve(&mut self, cx: &mut Context, request: ForwardRequest) -> bool {
         match self.session_lock_wait(cx.env, &request) {
             None => {
-                let (session, queued) = (request.session, self.queued_of(request.session).map(VecDeque::len));
+                let (session, queued) =
+                    (request.session, self.sessions.queued_of(request.session).map(VecDeque::len));
                 self.serve_in_order(cx, request);
                 // A read that has met a lock after all is back in the queue.
-                return self.queued_of(session).map(VecDeque::len) == queued;
+                return self.sessions.queued_of(session).map(VecDeque::len) == queued;
             }
             Some(true) => {
                 base::mark!("forwarding_session_waits_for_lock");
@@ -103,9 +94,9 @@ impl Replica {
                     cx.env.trace_for(&waiter, self.group, Kind::Waits, 0);
                 }
                 if let ForwardOp::Write { op, .. } = &request.body {
-                    self.report_stalled(cx.env, op);
+                    self.txns.report_stalled(&self.machine, cx.env, op);
                 }
-                let state = self.sessions.get_mut(&request.session.node).expect("the session exists");
+                let state = self.sessions.0.get_mut(&request.session.node).expect("the session exists");
                 state.queued.push_front(request);
                 return false;
             }
@@ -113,7 +104,7 @@ impl Replica {
                 base::mark!("forwarding_session_skips_old_lock");
                 let rejection = Outcome::Rejected(RequestError::Locked);
                 let ForwardRequest { session, id, watermark, follows, body, .. } = request;
-                let state = self.sessions.get_mut(&session.node).expect("the session exists");
+                let state = self.sessions.0.get_mut(&session.node).expect("the session exists");
                 state.record_locked(id, follows);
                 state.advance_watermark(watermark);
                 let waiter = Waiter::Forwarded { session, id };
@@ -141,7 +132,7 @@ impl Replica {
         let ordered = self.needs_log_position(cx.env, &request);
         let ForwardRequest { session, id, watermark, confirmation, body, .. } = request;
         let waiter = Waiter::Forwarded { session, id };
-        let state = self.sessions.get_mut(&session.node).expect("the session exists");
+        let state = self.sessions.0.get_mut(&session.node).expect("the session exists");
         state.advance_watermark(watermark);
         let frontier = state.frontier(watermark, matches!(body, ForwardOp::Read { .. }));
         match body {
@@ -185,7 +176,7 @@ impl Replica {
                     let is_logged = is_retry || matches!(outcome, Outcome::Done(_));
                     return self.reject_write(cx, waiter, from, is_logged, outcome);
                 }
-                let Some(state) = self.sessions.get_mut(&session.node) else { return };
+                let Some(state) = self.sessions.0.get_mut(&session.node) else { return };
                 state.last = sequence;
                 self.write_encoded(cx, waiter, Some(from), &op);
             }
@@ -211,16 +202,6 @@ impl Replica {
         }
     }
 
-    /// Whether a session's next request is a large read that must wait until the link to its gateway has
-    /// room.
-    fn must_wait(&mut self, env: &Env, request: &ForwardRequest) -> bool {
-        let waits = awaits_link(&mut self.machine, env, request);
-        if waits {
-            base::mark!("large_read_waits_for_link");
-        }
-        waits
-    }
-
     /// Whether a read must be placed in the log's order, behind the proposals so far. The applied state of a
     /// busy key may never be free of locks, but a position in the log is. A read that awaits an entry's time
     /// must wait for the locks at that position, because on a sole voter, confirming the read again and again
@@ -230,97 +211,32 @@ impl Replica {
         // The writes below the watermark may have got UNKNOWN, and a client reads to learn their outcome.
         let is_independent = *is_independent || base::bug!(env.config().bugs.reads_pass_own_writes);
         let through = if is_independent { request.watermark.saturating_sub(1) } else { u64::MAX };
-        self.has_pending_writes(env, request.session, through)
-            || self.blocks_query(query, false)
-            || (self.must_apply_first() || self.is_past_time_bound(env)) && self.blocks_query(query, true)
-    }
-
-    /// Puts a read at the head of its session again, because the read has met a lock after it left the
-    /// session.
-    pub(crate) fn requeue_read(&mut self, cx: &mut Context, session: SessionId, id: u64, query: Bytes) {
-        let Some(state) = self.sessions.get_mut(&session.node).filter(|it| it.session == session) else {
-            let waiter = Waiter::Forwarded { session, id };
-            return cx.complete(self.group, waiter, Outcome::Rejected(RequestError::Locked));
-        };
-        base::mark!("forwarded_read_requeued");
-        // The read's order was already checked, so these fields let it pass.
-        let body = ForwardOp::Read { after: 0, is_retry: true, is_independent: false, query };
-        state.queued.push_front(ForwardRequest {
-            group: self.group,
-            session,
-            id,
-            watermark: 0,
-            follows: None,
-            confirmation: Confirmation::ByLeader,
-            body,
-        });
-    }
-
-    /// Whether this session's clients may have writes in flight here, up to sequence `through`. Always true
-    /// for this node's own session: local clients write without forwarding when they can, and those writes
-    /// carry no session.
-    fn has_pending_writes(&self, env: &Env, session: SessionId, through: u64) -> bool {
-        let state = self.sessions.get(&session.node);
-        session == env.session()
-            || state.is_some_and(|state| state.last.min(through) > self.machine.last_sequence(session))
-    }
-
-    fn queued_of(&self, session: SessionId) -> Option<&VecDeque<ForwardRequest>> {
-        self.sessions.get(&session.node).map(|state| &state.queued)
-    }
-
-    /// Whether the session of `gateway` is blocked.
-    pub(crate) fn has_queued_requests(&self, gateway: NodeId) -> bool {
-        self.sessions.get(&gateway).is_some_and(|state| !state.queued.is_empty())
-    }
-
-    /// The writes at the head of blocked sessions.
-    pub(crate) fn queued_writes(&self) -> impl Iterator<Item = &Bytes> {
-        self.sessions.values().filter_map(|state| match &state.queued.front()?.body {
-            ForwardOp::Write { op, .. } => Some(op),
-            ForwardOp::Read { .. } => None,
-        })
+        self.sessions.has_pending_writes(&self.machine, env, request.session, through)
+            || self.locks().blocks_query(query, false)
+            || (self.must_apply_first() || self.clock.is_past_time_bound(&self.machine, env))
+                && self.locks().blocks_query(query, true)
     }
 
     /// Resumes the sessions that were blocked by a lock or their link.
     pub(crate) fn resume_sessions(&mut self, cx: &mut Context) {
         let nodes: Vec<NodeId> = self
             .sessions
+            .0
             .iter()
             .filter(|(_, state)| !state.queued.is_empty())
             .map(|(node, _)| *node)
             .collect();
         for node in nodes {
-            while let Some(request) = self.sessions.get_mut(&node).and_then(|state| state.queued.pop_front())
+            while let Some(request) =
+                self.sessions.0.get_mut(&node).and_then(|state| state.queued.pop_front())
             {
-                if self.must_wait(cx.env, &request) {
-                    self.sessions.entry(node).and_modify(|state| state.queued.push_front(request));
+                if must_wait(&mut self.machine, cx.env, &request) {
+                    self.sessions.0.entry(node).and_modify(|state| state.queued.push_front(request));
                     break;
                 }
                 if !self.try_serve(cx, request) {
                     break;
                 }
-            }
-        }
-    }
-
-    /// Rewinds a session to before a write that was batched but not proposed. That write and its successors
-    /// will be resent.
-    pub(crate) fn rewind_session(&mut self, from: RequestId) {
-        if let Some(state) = self.sessions.get_mut(&from.session.node)
-            && state.session == from.session
-        {
-            base::mark!("forwarding_session_rewound");
-            state.last = state.last.min(from.sequence.saturating_sub(1));
-        }
-    }
-
-    /// Redirects all queued requests and forgets the sessions, after leadership was lost.
-    pub(crate) fn close_sessions(&mut self, cx: &mut Context) {
-        for state in std::mem::take(&mut self.sessions).into_values() {
-            for request in state.queued {
-                let waiter = Waiter::Forwarded { session: request.session, id: request.id };
-                cx.complete(self.group, waiter, Outcome::NotLeader(None));
             }
         }
     }
@@ -331,14 +247,14 @@ impl Replica {
             return None;
         }
         let op = decode_op(&mut &op[..]).ok()?;
-        self.record_attempt(cx, &op);
+        self.wakeups().record_attempt(cx, &op);
         if let Op::Command(invocation) = &op
-            && let Some(reply) = self.queueing_reply(invocation)
+            && let Some(reply) = self.wakeups().queueing_reply(invocation)
         {
             // The command blocks at its gateway until it is woken.
             return Some(Outcome::Done(Bytes::from_static(reply)));
         }
-        self.admit(cx, &op).err().map(Outcome::Rejected)
+        self.admission().admit(cx, &op).err().map(Outcome::Rejected)
     }
 
     /// Replies to a forwarded write without executing it. The reply must be logged if the write is a resend,
@@ -351,7 +267,7 @@ impl Replica {
         is_logged: bool,
         outcome: Outcome,
     ) {
-        let Some(state) = self.sessions.get_mut(&from.session.node) else { return };
+        let Some(state) = self.sessions.0.get_mut(&from.session.node) else { return };
         let reply = match &outcome {
             Outcome::Done(reply) if is_logged => Some(reply.clone()),
             Outcome::Rejected(error) if is_logged => Some(error.to_resp()),
@@ -378,10 +294,10 @@ impl Replica {
         if self.txns.lock_free && request.follows.is_none() {
             return None;
         }
-        let state = self.sessions.get(&request.session.node)?;
+        let state = self.sessions.0.get(&request.session.node)?;
         let lock_wait = |payload, is_write, ordered| match request.follows {
             Some(earlier) if state.locked.contains(&earlier) => Some(false),
-            _ => self.lock_wait(env, payload, is_write, ordered),
+            _ => self.locks().lock_wait(env, payload, is_write, ordered),
         };
         let frontier = state.frontier(request.watermark, matches!(request.body, ForwardOp::Read { .. }));
         match &request.body {
@@ -394,8 +310,122 @@ impl Replica {
             ForwardOp::Read { after, is_retry, query, .. } => {
                 let in_order = *after <= frontier && (*is_retry || *after >= state.last);
                 let ordered = self.needs_log_position(env, request)
-                    || self.last_placed_read(request.session.node).is_some();
+                    || self.proposals.last_placed_read(request.session.node).is_some();
                 in_order.then(|| lock_wait(query, false, ordered && !self.is_idle()))?
+            }
+        }
+    }
+}
+
+impl Sessions {
+    /// Makes `session` its gateway's current session. Returns false if the gateway has restarted since.
+    #[inline]
+    fn open(&mut self, machine: &StateMachine, session: SessionId) -> bool {
+        match self.0.get(&session.node).map(|known| known.session) {
+            Some(known) if known.incarnation >= session.incarnation => known == session,
+            _ => {
+                let state = SessionState {
+                    session,
+                    last: machine.last_sequence(session),
+                    last_read: 0,
+                    last_round: Round::default(),
+                    queued: VecDeque::new(),
+                    watermark: 0,
+                    rejected: BTreeMap::new(),
+                    locked: BTreeSet::new(),
+                };
+                self.0.insert(session.node, state);
+                true
+            }
+        }
+    }
+
+    /// The last round of heartbeats that a read of `gateway` has waited for.
+    pub(crate) fn last_round(&self, gateway: NodeId) -> Option<Round> {
+        self.0.get(&gateway).map(|state| state.last_round)
+    }
+
+    pub(crate) fn record_round(&mut self, gateway: NodeId, round: Round) {
+        self.0.entry(gateway).and_modify(|state| state.last_round = round);
+    }
+
+    /// Puts a read at the head of its session again, because the read has met a lock after it left the
+    /// session.
+    pub(crate) fn requeue_read(
+        &mut self,
+        cx: &mut Context,
+        group: GroupId,
+        session: SessionId,
+        id: u64,
+        query: Bytes,
+    ) {
+        let Some(state) = self.0.get_mut(&session.node).filter(|it| it.session == session) else {
+            let waiter = Waiter::Forwarded { session, id };
+            return cx.complete(group, waiter, Outcome::Rejected(RequestError::Locked));
+        };
+        base::mark!("forwarded_read_requeued");
+        // The read's order was already checked, so these fields let it pass.
+        let body = ForwardOp::Read { after: 0, is_retry: true, is_independent: false, query };
+        state.queued.push_front(ForwardRequest {
+            group,
+            session,
+            id,
+            watermark: 0,
+            follows: None,
+            confirmation: Confirmation::ByLeader,
+            body,
+        });
+    }
+
+    /// Whether this session's clients may have writes in flight here, up to sequence `through`. Always true
+    /// for this node's own session: local clients write without forwarding when they can, and those writes
+    /// carry no session.
+    fn has_pending_writes(
+        &self,
+        machine: &StateMachine,
+        env: &Env,
+        session: SessionId,
+        through: u64,
+    ) -> bool {
+        let state = self.0.get(&session.node);
+        session == env.session()
+            || state.is_some_and(|state| state.last.min(through) > machine.last_sequence(session))
+    }
+
+    fn queued_of(&self, session: SessionId) -> Option<&VecDeque<ForwardRequest>> {
+        self.0.get(&session.node).map(|state| &state.queued)
+    }
+
+    /// Whether the session of `gateway` is blocked.
+    pub(crate) fn has_queued_requests(&self, gateway: NodeId) -> bool {
+        self.0.get(&gateway).is_some_and(|state| !state.queued.is_empty())
+    }
+
+    /// The writes at the head of blocked sessions.
+    pub(crate) fn queued_writes(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.values().filter_map(|state| match &state.queued.front()?.body {
+            ForwardOp::Write { op, .. } => Some(op),
+            ForwardOp::Read { .. } => None,
+        })
+    }
+
+    /// Rewinds a session to before a write that was batched but not proposed. That write and its successors
+    /// will be resent.
+    pub(crate) fn rewind(&mut self, from: RequestId) {
+        if let Some(state) = self.0.get_mut(&from.session.node)
+            && state.session == from.session
+        {
+            base::mark!("forwarding_session_rewound");
+            state.last = state.last.min(from.sequence.saturating_sub(1));
+        }
+    }
+
+    /// Redirects all queued requests and forgets the sessions, after leadership was lost.
+    pub(crate) fn close(&mut self, group: GroupId, cx: &mut Context) {
+        for state in std::mem::take(&mut self.0).into_values() {
+            for request in state.queued {
+                let waiter = Waiter::Forwarded { session: request.session, id: request.id };
+                cx.complete(group, waiter, Outcome::NotLeader(None));
             }
         }
     }
@@ -427,4 +457,14 @@ impl SessionState {
             self.rejected = self.rejected.split_off(&watermark);
         }
     }
+}
+
+/// Whether a session's next request is a large read that must wait until the link to its gateway has
+/// room.
+fn must_wait(machine: &mut StateMachine, env: &Env, request: &ForwardRequest) -> bool {
+    let waits = awaits_link(machine, env, request);
+    if waits {
+        base::mark!("large_read_waits_for_link");
+    }
+    waits
 }

@@ -50,7 +50,7 @@ impl MultiRaft {
             if due.iter().any(|request| matches!(request.body, ForwardOp::Read { .. }))
                 && let Some(replica) = self.replicas[index].active_mut()
             {
-                replica.report_accesses(io.env);
+                replica.follower().report_accesses(io.env);
             }
             let acknowledgement = self.acknowledgement(group);
             for mut request in due {

@@ -114,7 +114,7 @@ impl MultiRaft {
             return self.finish_loading(io.env, child, machine);
         }
         // A parent that is being replaced by a snapshot is about to lose its log.
-        let source = self.replica(parent).filter(|replica| !replica.is_installing());
+        let source = self.replica(parent).filter(|replica| !replica.snapshots.is_installing());
         let is_leader = source.is_some_and(|replica| replica.raft.is_leader());
         let id = members.on_node(io.env.me()).filter(|_| source.is_some());
         if !id.is_some_and(|id| self.ensure_blank(io, child, id)) {
@@ -152,7 +152,8 @@ impl MultiRaft {
             self.create_replica(io, child, id);
             self.shorten_embargo(io.env, child);
         }
-        self.replica(child).is_some_and(|replica| replica.id() == id && replica.can_inherit())
+        self.replica(child)
+            .is_some_and(|replica| replica.id() == id && replica.snapshots.can_inherit(&replica.raft))
     }
 
     /// Lets a replica that has just been created vote at once. The replica can have promised a lease only
@@ -172,7 +173,7 @@ impl MultiRaft {
                     self.replace_damaged_replica(io, child, id, PARENT_LOST);
                 }
                 ReplicaState::Loading(_) => continue,
-                ReplicaState::Active(replica) if replica.is_inherited() => continue,
+                ReplicaState::Active(replica) if replica.snapshot().is_inherited() => continue,
                 ReplicaState::Active(_) | ReplicaState::Absent | ReplicaState::Damaged(_) => {}
             }
             self.shared.children.parents.remove(&child);
@@ -191,9 +192,10 @@ impl MultiRaft {
     pub(super) fn check_children(&self) {
         for (child, parent) in &self.shared.children.parents {
             if let Some((child, parent)) =
-                self.replica(*child).filter(|it| it.is_inherited()).zip(self.replica(*parent))
+                self.replica(*child).filter(|it| it.snapshot().is_inherited()).zip(self.replica(*parent))
             {
-                let has_log = parent.snapshot().index < child.snapshot().index && !parent.is_installing();
+                let has_log =
+                    parent.snapshot().index < child.snapshot().index && !parent.snapshots.is_installing();
                 base::invariant!(
                     "a child without a snapshot has its parent's log",
                     has_log,
@@ -207,6 +209,7 @@ impl MultiRaft {
     /// Whether a replica has proposed or applied a split that the catalog hasn't finished.
     pub(crate) fn has_unfinished_split(&self, replica: &Replica) -> bool {
         let is_unknown = |child| self.catalog().is_none_or(|catalog| catalog.placement_of(child).is_none());
-        replica.is_split_proposed() || replica.last_child().is_some_and(is_unknown)
+        replica.is_split_proposed()
+            || replica.machine.ownership().and_then(|own| own.last_child).is_some_and(is_unknown)
     }
 }

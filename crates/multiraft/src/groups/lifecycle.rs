@@ -8,6 +8,7 @@
 use super::{MultiRaft, ReplicaState};
 use crate::key_changes::KeyChange;
 use crate::replica::Replica;
+use crate::replica::participant::TxnState;
 use base::codec::Encode;
 use base::{GroupId, ReplicaId};
 use catalog::command::CatalogCommand;
@@ -20,6 +21,7 @@ use shard::StateMachine;
 use shard::op::Op;
 use shard::state_machine::State;
 use storage::Op as DiskOp;
+use twophase::ParticipantConfig;
 
 /// At most this many bytes of entries, or one message, are in flight to a follower. All groups share one
 /// link, and this limit bounds the link's backlog. The forwarder's `WINDOW_BYTES` has the same purpose.
@@ -49,7 +51,10 @@ impl MultiRaft {
         }
         let group = replica.group;
         replica.machine.set_bugs(env.config().bugs);
-        replica.set_bugs(env.config().bugs.twophase);
+        replica.txns = TxnState::new(ParticipantConfig {
+            bugs: env.config().bugs.twophase,
+            ..ParticipantConfig::new(replica.group)
+        });
         self.ensure_group(env, group);
         self.record_generation(group, replica.id().generation);
         self.replicas[group.0 as usize] = ReplicaState::Active(Box::new(replica));

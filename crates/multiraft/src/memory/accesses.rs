@@ -2,8 +2,9 @@
 //! Reads of available databases are reported to all nodes, because every node serves these databases, and an
 //! eviction on one node deletes the key everywhere.
 
+use crate::follower_reads::Follower;
 use crate::groups::{MultiRaft, ReplicaState};
-use crate::replica::Replica;
+use crate::replica::is_shard;
 use crate::shared::Shared;
 use base::GroupId;
 use catalog::memory::EvictionStrategy::{Lfu, Lru};
@@ -71,11 +72,11 @@ impl Shared {
     }
 }
 
-impl Replica {
+impl Follower<'_> {
     /// Starts to count and record this follower's reads. Reads in log entries are counted by the leader
     /// instead.
     #[inline]
-    pub(crate) fn begin_follower_reads(&mut self, env: &Env, shared: &Shared) {
+    pub(crate) fn begin_reads(&mut self, env: &Env, shared: &Shared) {
         let Some(keyspace) = self.machine.keyspace_mut() else { return };
         keyspace.take_lookups();
         keyspace.set_clock(env.wall());
@@ -87,9 +88,9 @@ impl Replica {
     }
 
     #[inline]
-    pub(crate) fn end_follower_reads(&mut self, env: &mut Env, shared: &mut Shared) {
+    pub(crate) fn end_reads(&mut self, env: &mut Env, shared: &mut Shared) {
         self.machine.keyspace_mut().into_iter().for_each(|keyspace| keyspace.record_accesses(None));
-        shared.collect_events(env, &mut self.machine);
+        shared.collect_events(env, self.machine);
         self.make_room_for_accesses(env, shared);
     }
 
@@ -107,7 +108,7 @@ impl Replica {
     /// Sends a follower's accesses to its leader.
     #[inline]
     pub(crate) fn report_accesses(&mut self, env: &mut Env) {
-        if let Some(leader) = self.raft.leader().filter(|_| self.is_shard())
+        if let Some(leader) = self.raft.leader().filter(|_| is_shard(self.group, self.raft))
             && let Some(keyspace) = self.machine.keyspace_mut().filter(|it| it.access_count() > 0)
         {
             env.send(leader.node, &ReadMessage::Accesses(self.group, keyspace.take_accesses()).into());

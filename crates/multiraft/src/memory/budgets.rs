@@ -7,7 +7,7 @@ use super::Memory;
 use crate::groups::MultiRaft;
 use crate::per_group::Totals;
 use crate::replica::Replica;
-use crate::replica::admission::{growing_databases, growth_of};
+use crate::replica::admission::{gap_bytes, growing_databases, growth_of};
 use base::{DatabaseId, GroupId};
 use bytes::Bytes;
 use catalog::memory::EvictionPolicy;
@@ -85,7 +85,7 @@ impl Budgets {
         {
             let pending = replica
                 .into_iter()
-                .flat_map(Replica::pending_memory)
+                .flat_map(|it| it.proposals.memory())
                 .filter_map(|it| it.of_databases.get(id));
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
             let parts = [replica.map_or(0, |replica| replica.machine.memory_bytes_of(*id)), growth, freed];
@@ -225,7 +225,7 @@ impl MultiRaft {
 
     fn check_size(&mut self, group: GroupId, op: &Op<'_>) -> Result<(), RequestError> {
         let Some(bytes) = growth_of(op) else { return Ok(()) };
-        let bytes = bytes + self.replica_mut(group).map_or(0, |replica| replica.gap_bytes(op));
+        let bytes = bytes + self.replica_mut(group).map_or(0, |replica| gap_bytes(&mut replica.machine, op));
         let mut databases = if bytes < LARGE_WRITE_BYTES { BTreeSet::new() } else { growing_databases(op) };
         match databases.pop_first() {
             Some(database) if databases.is_empty() => self.shared.memory.check_fit(database, bytes),

@@ -7,7 +7,7 @@
 use super::quotas::CAPPED_PERCENT;
 use super::{Memory, OVERSHOOT_BYTES_MAX};
 use crate::groups::{MultiRaft, ReplicaState};
-use crate::replica::Replica;
+use crate::replica::membership::majority;
 use crate::shared::{Context, Shared};
 use base::meter::Allowance;
 use base::{DatabaseId, Duration, NodeId, Time, UnixMillis};
@@ -19,6 +19,7 @@ use env::api::Level;
 use env::peer::{Health, database_warning, refusal_warning};
 use env::{Env, ResidentGrowth};
 use keyspace::cold::STRING_BYTES_MAX;
+use raft::Raft;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::ReadInput;
@@ -121,7 +122,7 @@ impl MultiRaft {
             self.replicas
                 .iter_mut()
                 .filter_map(ReplicaState::active_mut)
-                .for_each(|replica| replica.request_snapshot());
+                .for_each(|replica| replica.snapshots.request());
         }
     }
 }
@@ -296,46 +297,6 @@ impl Shared {
     }
 }
 
-impl Replica {
-    /// Rejects an operation that adds about `bytes` of data if the nodes that would store it have no
-    /// capacity.
-    pub(crate) fn check_capacity(&self, cx: &Context, op: &Op<'_>, bytes: u64) -> Result<(), RequestError> {
-        if cx.env.disk().lacks_space() {
-            return Err(RequestError::LeaderDiskFull);
-        }
-        let membership = self.raft.membership();
-        let voters = || membership.voters.iter().map(|voter| voter.node);
-        let can_store = |node: &NodeId| {
-            *node == cx.env.me()
-                || (cx.env.is_connected(*node) && !cx.shared.health_of(cx.env, *node).disk_full)
-        };
-        if voters().any(|node| cx.shared.health_of(cx.env, node).disk_full)
-            && voters().filter(can_store).count() < self.majority() as usize
-        {
-            return Err(RequestError::MajorityDisksFull);
-        }
-        // Every node stores every available database.
-        let is_on_all_nodes = op.commands().iter().any(|command| is_available(command.database));
-        let holds = |node: &NodeId| is_on_all_nodes || membership.on_node(*node).is_some();
-        let lacks_memory = |node: &NodeId| {
-            let health = cx.shared.health_of(cx.env, *node);
-            // With a value cache, it is known only afterwards whether a write adds fixed data, unless the
-            // write is too large to become cold.
-            let growth = match cx.shared.values.cached_nodes.contains_key(node) {
-                true if bytes <= STRING_BYTES_MAX + OVERSHOOT_BYTES_MAX => 0,
-                true => bytes,
-                false => cx.shared.memory.pending_growth + bytes,
-            };
-            let is_exceeded = |free: u64| growth > free.saturating_add(OVERSHOOT_BYTES_MAX);
-            health.memory_full() || health.memory_free.is_some_and(is_exceeded)
-        };
-        match [cx.env.me()].iter().chain(cx.env.peers().keys()).copied().filter(holds).find(lacks_memory) {
-            None => Ok(()),
-            Some(node) => Err(cx.shared.memory.limit_error(node)),
-        }
-    }
-}
-
 impl Memory {
     /// The error for a write that `node` has no room for under its memory cap.
     pub(crate) fn limit_error(&self, node: NodeId) -> RequestError {
@@ -347,5 +308,42 @@ impl Memory {
             "-OOM command not allowed: node {node} would exceed its memory limit, which follows from the memory cap of its \
              process. {advice}\r\n"
         )))
+    }
+}
+
+/// Rejects an operation that adds about `bytes` of data if the nodes that would store it have no
+/// capacity.
+pub(crate) fn check_capacity(raft: &Raft, cx: &Context, op: &Op<'_>, bytes: u64) -> Result<(), RequestError> {
+    if cx.env.disk().lacks_space() {
+        return Err(RequestError::LeaderDiskFull);
+    }
+    let membership = raft.membership();
+    let voters = || membership.voters.iter().map(|voter| voter.node);
+    let can_store = |node: &NodeId| {
+        *node == cx.env.me() || (cx.env.is_connected(*node) && !cx.shared.health_of(cx.env, *node).disk_full)
+    };
+    if voters().any(|node| cx.shared.health_of(cx.env, node).disk_full)
+        && voters().filter(can_store).count() < majority(raft) as usize
+    {
+        return Err(RequestError::MajorityDisksFull);
+    }
+    // Every node stores every available database.
+    let is_on_all_nodes = op.commands().iter().any(|command| is_available(command.database));
+    let holds = |node: &NodeId| is_on_all_nodes || membership.on_node(*node).is_some();
+    let lacks_memory = |node: &NodeId| {
+        let health = cx.shared.health_of(cx.env, *node);
+        // With a value cache, it is known only afterwards whether a write adds fixed data, unless the
+        // write is too large to become cold.
+        let growth = match cx.shared.values.cached_nodes.contains_key(node) {
+            true if bytes <= STRING_BYTES_MAX + OVERSHOOT_BYTES_MAX => 0,
+            true => bytes,
+            false => cx.shared.memory.pending_growth + bytes,
+        };
+        let is_exceeded = |free: u64| growth > free.saturating_add(OVERSHOOT_BYTES_MAX);
+        health.memory_full() || health.memory_free.is_some_and(is_exceeded)
+    };
+    match [cx.env.me()].iter().chain(cx.env.peers().keys()).copied().filter(holds).find(lacks_memory) {
+        None => Ok(()),
+        Some(node) => Err(cx.shared.memory.limit_error(node)),
     }
 }

@@ -16,6 +16,7 @@ use env::api::Level;
 use env::wire::PeerMessage;
 use env::wire::values::ValueMessage;
 use env::{Env, ResidentGrowth};
+use shard::StateMachine;
 use storage::SnapshotRecord;
 
 /// The interval between two requests for a snapshot.
@@ -126,45 +127,34 @@ impl MultiRaft {
             if let Some(leader) =
                 replica.raft.leader().filter(|_| misfit == Some(Misfit::Log) && is_request_due)
             {
-                replica.request_snapshot_of(env, leader.node, replica.raft.last_index().next());
+                request_snapshot_of(replica.group, env, leader.node, replica.raft.last_index().next());
                 catch_up.next_request = env.now() + REQUEST_INTERVAL;
             }
         }
     }
 }
 
-impl Replica {
-    /// Whether this follower drops a message, because it has no memory for the entries.
-    #[inline]
-    pub(crate) fn lacks_memory_for(&self, message: &raft::Message) -> bool {
-        self.misfit.is_some()
-            && matches!(&message.body, raft::Body::Append { entries, .. } if !entries.is_empty())
+/// Whether a snapshot that `leader` offers is too large for this node. The shard may have shrunk since that
+/// snapshot, so the leader is then asked for a new snapshot.
+pub(crate) fn refuse_snapshot(
+    group: GroupId,
+    machine: &StateMachine,
+    cx: &mut Context,
+    leader: NodeId,
+    snapshot: &SnapshotRecord,
+) -> bool {
+    let limit = cx.shared.memory.catch_up.shards_limit_bytes(cx.env);
+    let Some((limit, share)) = limit.zip(cx.env.config().share_bytes()) else { return false };
+    let bytes: u64 = snapshot.chunks.iter().map(|chunk| chunk.bytes).sum();
+    let growth = bytes.saturating_sub(machine.data_bytes());
+    let is_too_large = growth > share && cx.shared.capped_bytes(cx.env) + growth > limit;
+    if is_too_large {
+        request_snapshot_of(group, cx.env, leader, snapshot.index.next());
     }
+    is_too_large
+}
 
-    /// Whether this replica refuses a snapshot that `leader` offers, for lack of memory. If the shard has
-    /// shrunk since that snapshot, the leader is asked for a new snapshot.
-    pub(crate) fn refuse_snapshot(
-        &self,
-        cx: &mut Context,
-        leader: NodeId,
-        snapshot: &SnapshotRecord,
-    ) -> bool {
-        if self.misfit == Some(Misfit::State) {
-            return true;
-        }
-        let limit = cx.shared.memory.catch_up.shards_limit_bytes(cx.env);
-        let Some((limit, share)) = limit.zip(cx.env.config().share_bytes()) else { return false };
-        let bytes: u64 = snapshot.chunks.iter().map(|chunk| chunk.bytes).sum();
-        let growth = bytes.saturating_sub(self.machine.data_bytes());
-        let is_too_large = growth > share && cx.shared.capped_bytes(cx.env) + growth > limit;
-        if is_too_large {
-            self.request_snapshot_of(cx.env, leader, snapshot.index.next());
-        }
-        is_too_large
-    }
-
-    /// Asks a leader for a snapshot that includes the entry at `index`.
-    pub(crate) fn request_snapshot_of(&self, env: &mut Env, leader: NodeId, index: Index) {
-        env.send(leader, &PeerMessage::Value(ValueMessage::SnapshotRequest(self.group, index)));
-    }
+/// Asks a leader for a snapshot that includes the entry at `index`.
+pub(crate) fn request_snapshot_of(group: GroupId, env: &mut Env, leader: NodeId, index: Index) {
+    env.send(leader, &PeerMessage::Value(ValueMessage::SnapshotRequest(group, index)));
 }

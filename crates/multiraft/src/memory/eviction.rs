@@ -99,7 +99,8 @@ impl MultiRaft {
         if self.shared.memory.is_limited()
             && let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
         {
-            self.shared.memory.next_growth = replica.unmetered_gap_bytes(&self.shared.context(io), op);
+            self.shared.memory.next_growth =
+                replica.admission().unmetered_gap_bytes(&self.shared.context(io), op);
         }
         self.free_memory(io);
         self.shared.memory.next_growth = 0;
@@ -152,7 +153,7 @@ impl MultiRaft {
         let has_keys = |it: &Replica| {
             it.machine
                 .keyspace()
-                .is_some_and(|keys| evictable_keys(keys, among) > it.admission.removing_count())
+                .is_some_and(|keys| evictable_keys(keys, among) > it.proposals.removing_count())
         };
         // Floors hold only while another shard can evict: no write is refused for the sake of a floor.
         let spares = led.clone().any(is_spared)
@@ -209,7 +210,7 @@ impl MultiRaft {
     fn propose_eviction(&mut self, io: &mut Io, index: usize, victims: &[Victim]) {
         let Some(replica) = self.replicas[index].active_mut() else { return };
         for victim in victims {
-            replica.mark_removing(
+            replica.proposals.mark_removing(
                 &mut self.shared.context(io),
                 (victim.database, victim.key.clone()),
                 victim.memory_bytes,
@@ -295,7 +296,7 @@ impl<'a> Search<'a> {
     fn is_evictable(&self, taken: &Chosen, index: usize, database: DatabaseId, key: &[u8]) -> bool {
         let chosen = taken.0.get(&(index, database)).is_some_and(|keys| keys.contains(key));
         let is_evictable = |replica: &Replica| {
-            !replica.admission.is_removing(database, key) && replica.may_remove_key(database, key)
+            !replica.proposals.is_removing(database, key) && replica.locks().may_remove_key(database, key)
         };
         !chosen && key != RESTORE_KEY && self.replica(index).is_some_and(is_evictable)
     }
@@ -310,7 +311,7 @@ impl<'a> Search<'a> {
             }
             let chosen = taken.0.iter().filter(|((other, _), _)| *other == index);
             let count =
-                replica.admission.removing_count() + chosen.map(|(_, keys)| keys.len() as u64).sum::<u64>();
+                replica.proposals.removing_count() + chosen.map(|(_, keys)| keys.len() as u64).sum::<u64>();
             let is_taken = |database, key: &[u8]| !self.is_evictable(taken, index, database, key);
             let candidate = keyspace.next_to_expire(self.among, self.now, count, &is_taken)?;
             let in_time = until.is_none_or(|until| candidate.deadline.is_some_and(|at| at <= until));

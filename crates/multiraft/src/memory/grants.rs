@@ -11,12 +11,13 @@
 //! for the work of Prepares, and a prepared part's reply stays reserved until its transaction has ended.
 
 use crate::groups::MultiRaft;
-use crate::replica::Replica;
 use crate::shared::{Context, Shared};
 use base::meter::Allowance;
 use base::{Duration, GroupId, Index, Time};
 use catalog::Feature;
 use env::Env;
+use raft::Raft;
+use shard::StateMachine;
 use shard::spending::Grant;
 use std::collections::BTreeSet;
 
@@ -203,39 +204,47 @@ impl Shared {
     }
 }
 
-impl Replica {
-    /// The grant for the entry that is about to be proposed, if a connected replica has a memory cap.
-    pub(crate) fn grant(&self, cx: &mut Context, metering: Metering) -> Option<Grant> {
-        let (groups, since) = (cx.shared.turns.groups.max(1), self.machine.applied());
-        if cx.env.config().starves_entries {
-            let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
-            // A read that went straight into a sole replica's log may have other commands behind it.
-            let work_bytes = if self.raft.progress().count() > 1 { 0 } else { usize::MAX };
-            let room =
-                if cx.env.rng().chance(1, 3) { Allowance { growth_bytes: 0, work_bytes } } else { limit };
-            return Some(Grant { since, room, limit, work_bytes_min: 0 });
-        }
-        let (small, limit) = cx.shared.divide_room(cx.env, self.least_allowance(cx)?, metering.has_deltas);
-        let room = if groups == 1 {
-            limit
-        } else {
-            let (small, large) = match metering.has_prepare {
-                true => cx.shared.room_for_prepares(cx.env, small, limit),
-                false => (small, limit),
-            };
-            let reserved =
-                cx.shared.turns.reserve(self.group, self.raft.last_index().next(), large, cx.env.now());
-            reserved.zip(small, |reserved, small| reserved + small / groups)
+/// The grant for the entry that is about to be proposed, if a connected replica has a memory cap.
+pub(crate) fn grant(
+    group: GroupId,
+    raft: &Raft,
+    machine: &StateMachine,
+    cx: &mut Context,
+    metering: Metering,
+) -> Option<Grant> {
+    let (groups, since) = (cx.shared.turns.groups.max(1), machine.applied());
+    if cx.env.config().starves_entries {
+        let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
+        // A read that went straight into a sole replica's log may have other commands behind it.
+        let work_bytes = if raft.progress().count() > 1 { 0 } else { usize::MAX };
+        let room = if cx.env.rng().chance(1, 3) { Allowance { growth_bytes: 0, work_bytes } } else { limit };
+        return Some(Grant { since, room, limit, work_bytes_min: 0 });
+    }
+    let (small, limit) =
+        cx.shared.divide_room(cx.env, least_allowance(group, raft, machine, cx)?, metering.has_deltas);
+    let room = if groups == 1 {
+        limit
+    } else {
+        let (small, large) = match metering.has_prepare {
+            true => cx.shared.room_for_prepares(cx.env, small, limit),
+            false => (small, limit),
         };
-        Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })
-    }
+        let reserved = cx.shared.turns.reserve(group, raft.last_index().next(), large, cx.env.now());
+        reserved.zip(small, |reserved, small| reserved + small / groups)
+    };
+    Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })
+}
 
-    /// The least memory that one request may use on any connected replica.
-    pub(crate) fn least_allowance(&self, cx: &Context) -> Option<Allowance> {
-        // The node's total may not yet include the entries that this replica has just applied.
-        let uncounted = self.machine.data_bytes().saturating_sub(cx.shared.memory.counted[0].of(self.group));
-        // Every node stores the available databases of the local group.
-        let stores = |node| self.id().is_local() || self.raft.membership().on_node(node).is_some();
-        cx.shared.least_allowance(cx.env, cx.shared.memory.pending_growth + uncounted, stores)
-    }
+/// The least memory that one request may use on any connected replica.
+pub(crate) fn least_allowance(
+    group: GroupId,
+    raft: &Raft,
+    machine: &StateMachine,
+    cx: &Context,
+) -> Option<Allowance> {
+    // The node's total may not yet include the entries that this replica has just applied.
+    let uncounted = machine.data_bytes().saturating_sub(cx.shared.memory.counted[0].of(group));
+    // Every node stores the available databases of the local group.
+    let stores = |node| raft.id().is_local() || raft.membership().on_node(node).is_some();
+    cx.shared.least_allowance(cx.env, cx.shared.memory.pending_growth + uncounted, stores)
 }

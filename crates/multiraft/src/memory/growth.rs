@@ -3,6 +3,7 @@
 //! and refuses by it.
 
 use crate::groups::MultiRaft;
+use crate::replica::admission::gap_bytes_of;
 use base::DatabaseId;
 use base::database::filters::FilterOptions;
 use catalog::memory::KEY_OVERHEAD_BYTES;
@@ -35,7 +36,7 @@ impl MultiRaft {
         let content = match (spec.id, spec.group) {
             _ if !spec.accepts_argc(args.len()) => bytes,
             (id::SETBIT | id::SETRANGE, _) => match self.replica_mut(self.view.group_of(database, args[1])) {
-                Some(replica) => bytes + replica.gap_bytes_of(spec, database, args),
+                Some(replica) => bytes + gap_bytes_of(&mut replica.machine, spec, database, args),
                 // The value may be new.
                 None => return Growth::Computed(offset_bytes(spec, args).unwrap_or(0)),
             },

@@ -3,7 +3,7 @@
 
 use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
-use crate::replica::Replica;
+use crate::replica::membership::majority;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::Feature;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
@@ -56,7 +56,7 @@ impl MultiRaft {
         // A node without peers has nobody to tell.
         let replicas = self.replicas().take(if io.env.peers().is_empty() { 0 } else { usize::MAX });
         let leads = replicas.filter(|replica| replica.is_serving() && !replica.id().is_local());
-        let majority = leads.clone().map(Replica::majority).min();
+        let majority = leads.clone().map(|it| majority(&it.raft)).min();
         let leads =
             leads.map(|replica| Leadership { group: replica.group, term: replica.raft.term() }).collect();
         let health = self.shared.health_of(io.env, io.env.me());

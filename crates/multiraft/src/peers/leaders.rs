@@ -1,6 +1,7 @@
 //! Each group's leader and quorum, known from the local replica or else from heartbeats.
 
 use crate::groups::MultiRaft;
+use crate::replica::membership::majority;
 use crate::shared::Shared;
 use base::{DatabaseId, GroupId, NodeId, Term, Time};
 use catalog::state::databases::is_consistent;
@@ -96,7 +97,7 @@ impl MultiRaft {
         let majority = |group: &GroupId| {
             let replica = self.replica(*group);
             let reported = self.shared.leaders[group.0 as usize].majority;
-            replica.map(|replica| replica.majority()).or(reported).unwrap_or(1) as usize
+            replica.map(|replica| majority(&replica.raft)).or(reported).unwrap_or(1) as usize
         };
         self.view.shards.iter().map(majority).min().unwrap_or(0)
     }

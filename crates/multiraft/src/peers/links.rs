@@ -28,7 +28,7 @@ impl MultiRaft {
         }
         for index in 0..self.replicas.len() {
             let Some(replica) = self.replicas[index].active_mut() else { continue };
-            replica.release_waiters_of(&mut self.shared.context(io), node);
+            replica.wakeups().release_node(&mut self.shared.context(io), node);
             if let Some(peer) = replica.raft.membership().on_node(node)
                 && replica.raft.is_leader()
             {
@@ -44,7 +44,7 @@ impl MultiRaft {
         io.env.record_link_drained(node);
         self.shared.values.start_queued_reads(io.env);
         // The shards take turns to go first, since a single shard may fill the link again.
-        let waiting = self.replicas().filter(|it| it.has_queued_requests(node)).map(|it| it.group);
+        let waiting = self.replicas().filter(|it| it.sessions.has_queued_requests(node)).map(|it| it.group);
         let mut groups = Vec::from_iter(waiting);
         let first =
             groups.partition_point(|group| Some(*group) <= self.shared.last_resumed.get(&node).copied());

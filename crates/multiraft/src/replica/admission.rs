@@ -2,21 +2,28 @@
 //! of memory that pending operations add or free.
 
 use super::Replica;
+use super::clock::ShardClock;
+use super::large_parts::is_oversized_batch;
+use super::proposals::Proposals;
+use crate::memory::capacity::check_capacity;
+use crate::memory::grants::least_allowance;
 use crate::memory::offset_bytes;
 use crate::shared::{Context, Shared};
+use crate::values::entries::ReplicaValues;
 use base::database::Database;
 use base::meter::Overdraft;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
 use command::{Flags, Spec};
 use env::Env;
+use raft::Raft;
 use shard::errors::RequestError;
-use shard::lock_set::DatabaseKey;
 use shard::op::upload::{Piece, UploadOp};
 use shard::op::{Invocation, Op, Transaction};
-use std::collections::{BTreeMap, BTreeSet};
+use shard::{StateMachine, lock_set};
+use std::collections::BTreeSet;
 
 /// The growth that each counter's baseline counts as in a flush, including the baseline's place in the delta.
 const BASELINE_GROWTH_BYTES: usize = 200;
@@ -24,55 +31,19 @@ const BASELINE_GROWTH_BYTES: usize = 200;
 const NO_ROOM_FOR_FLUSH: &[u8] = b"-OOM nothing was flushed: the nodes must remember each flushed counter that \
     another node has incremented, and a memory cap leaves no room for so many. Delete keys in batches, or raise the cap\r\n";
 
-/// One replica's admission state.
-#[derive(Debug, Default)]
-pub(crate) struct Admission {
-    /// The memory effects of the open batch.
-    pub(super) batch: PendingMemory,
-    /// Keys whose removal is pending, so that no key is chosen twice.
-    removing: BTreeMap<DatabaseId, BTreeSet<Bytes>>,
-    /// The number of keys evicted while this replica led.
-    evicted: u64,
-}
-
-/// The memory effects of operations that are batched or in flight.
-#[derive(Debug, Default)]
-pub(crate) struct PendingMemory {
-    /// The estimated bytes that the operations add.
-    pub(crate) growth: u64,
-    /// The bytes of the keys that the operations evict or expire.
-    pub(crate) freed: u64,
-    /// The keys that the operations evict or expire.
-    keys: Vec<DatabaseKey>,
-    /// The bytes of stored values that the operations' write sets send to the peers again.
-    resent: u64,
-    /// The parts of `growth` and `freed` in each database that has a limit.
-    pub(crate) of_databases: BTreeMap<DatabaseId, (u64, u64)>,
-}
-
-impl Admission {
-    /// Whether a key's removal is pending.
-    pub(crate) fn is_removing(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.removing.get(&database).is_some_and(|keys| keys.contains(key))
-    }
-
-    /// The number of keys whose removal is pending.
-    pub(crate) fn removing_count(&self) -> u64 {
-        self.removing.values().map(|keys| keys.len() as u64).sum()
-    }
-
-    /// Releases the accounting of operations that were applied, or never will be.
-    pub(super) fn release(&mut self, done: PendingMemory) {
-        for (database, key) in done.keys {
-            if let Some(keys) = self.removing.get_mut(&database) {
-                keys.remove(&key);
-            }
-        }
-    }
+/// The checks of a leader's next operation. An operation that passes reserves its memory in `proposals`.
+pub(crate) struct Admission<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) raft: &'a Raft,
+    /// Mutable only because the view of a database is.
+    pub(crate) machine: &'a mut StateMachine,
+    pub(crate) values: &'a ReplicaValues,
+    pub(super) clock: &'a ShardClock,
+    pub(super) proposals: &'a mut Proposals,
 }
 
 impl Shared {
-    /// Whether [`Replica::admit`] could reject anything. Usually it can't, and callers skip it.
+    /// Whether [`Admission::admit`] could reject anything. Usually it can't, and callers skip it.
     #[inline]
     pub(crate) fn needs_admission(&self, env: &Env) -> bool {
         self.memory.is_limited()
@@ -83,12 +54,7 @@ impl Shared {
     }
 }
 
-impl Replica {
-    /// The number of keys that this replica has evicted.
-    pub fn evicted(&self) -> u64 {
-        self.admission.evicted
-    }
-
+impl Admission<'_> {
     /// Reserves memory for an operation about to be proposed, or returns the error that rejects it.
     pub(crate) fn admit(&mut self, cx: &mut Context, op: &Op<'_>) -> Result<(), RequestError> {
         if cx.shared.values.is_used_anywhere() {
@@ -98,45 +64,53 @@ impl Replica {
         if let Op::Upload(UploadOp::Execute(id)) = op {
             return self.admit_uploaded(cx, *id);
         }
-        if self.lacks_time_for(cx.env, op) {
+        if self.clock.lacks_time_for(self.raft, self.machine, cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
         self.check_flushes(cx, op)?;
         let resent = self.check_deltas(cx, op)?;
         let Some(mut bytes) = growth_of(op) else {
             let bytes = self.check_exempt(cx, op)?;
-            self.reserve(cx, bytes, resent);
+            self.proposals.reserve(cx, bytes, resent);
             return Ok(());
         };
         // Like any other write, an upload is checked against `maxmemory` only once, at its first piece.
         let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
         let group = self.group;
-        let is_on_all_nodes = self.id().is_local() && growing_databases(op).into_iter().any(is_available);
+        let is_on_all_nodes =
+            self.raft.id().is_local() && growing_databases(op).into_iter().any(is_available);
         if cx.shared.memory.is_full((!is_on_all_nodes).then_some(group)) && !is_reserved {
             return Err(RequestError::OutOfMemory);
         }
         let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
         budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(group, *database))?;
         if cx.shared.must_check_capacity(cx.env) {
-            let (gap, computed) = (self.unmetered_gap_bytes(cx, op), self.computed_bytes(op));
-            self.check_capacity(cx, op, bytes + gap + computed)?;
+            let (gap, computed) = (self.unmetered_gap_bytes(cx, op), computed_bytes(self.machine, op));
+            check_capacity(self.raft, cx, op, bytes + gap + computed)?;
             bytes += computed;
         }
-        self.reserve(cx, bytes, resent);
+        self.proposals.reserve(cx, bytes, resent);
         cx.shared.memory.add_pending(group, None, bytes, 0);
-        for database in
-            budgeted.into_iter().filter(|it| cx.shared.memory.add_pending(group, Some(*it), bytes, 0))
-        {
-            self.admission.batch.of_databases.entry(database).or_default().0 += bytes;
-        }
+        budgeted.into_iter().for_each(|database| self.proposals.charge(cx, database, bytes, 0));
         Ok(())
     }
 
-    /// Reserves the growth of an operation that has passed all checks, and the bytes that it sends again.
-    pub(super) fn reserve(&mut self, cx: &mut Context, growth: u64, resent: u64) {
-        self.admission.batch.growth += growth;
-        self.admission.batch.resent += resent;
-        cx.shared.memory.pending_growth += growth;
+    /// Like `admit`, for one shard's part of a cross-shard transaction.
+    pub(super) fn admit_part(
+        &mut self,
+        cx: &mut Context,
+        prepare: &twophase::Prepare,
+    ) -> Result<(), RequestError> {
+        let Some((condition, part)) = lock_set::decode(&prepare.operations) else { return Ok(()) };
+        let op = Op::Transaction(part);
+        if is_oversized_batch(self.machine, cx.env, condition, &op) {
+            base::mark!("oversized_batch_refused");
+            return Err(RequestError::Other(lock_set::BATCH_TOO_LARGE.into()));
+        }
+        if cx.shared.values.is_used_anywhere() {
+            self.check_values(&cx.shared.values, &op, Some(prepare.participants.len()))?;
+        }
+        self.admit(cx, &op)
     }
 
     /// Checks that a flush of an available database fits into memory. A flush leaves a baseline for each
@@ -145,7 +119,11 @@ impl Replica {
     pub(super) fn check_flushes(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
         let Some((store, keyspace)) = self.machine.crdt_parts() else { return Ok(()) };
         let mut flushes = op.commands().iter().filter(|command| command.is_flush()).peekable();
-        let Some(least) = flushes.peek().and_then(|_| self.least_allowance(cx)) else { return Ok(()) };
+        let Some(least) =
+            flushes.peek().and_then(|_| least_allowance(self.group, self.raft, self.machine, cx))
+        else {
+            return Ok(());
+        };
         let databases = flushes.flat_map(|flush| match flush.spec.id {
             command::id::FLUSHALL => keyspace.database_ids(),
             _ => vec![flush.database],
@@ -163,13 +141,19 @@ impl Replica {
     /// it would grant to the commands of one entry.
     pub(super) fn check_deltas(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
-        let Some(least) = self.id().is_local().then(|| self.least_allowance(cx)).flatten() else {
+        let Some(least) = self
+            .raft
+            .id()
+            .is_local()
+            .then(|| least_allowance(self.group, self.raft, self.machine, cx))
+            .flatten()
+        else {
             return Ok(0);
         };
-        let bytes = writes.resent_bytes(|database, key| self.stored_bytes(database, key));
+        let bytes = writes.resent_bytes(|database, key| stored_bytes(self.machine, database, key));
         let allowed_bytes = least.growth_bytes / cx.env.available_growth_parts();
         check_growth(bytes, allowed_bytes)?;
-        let pending: u64 = self.pending_memory().map(|it| it.resent).sum();
+        let pending: u64 = self.proposals.memory().map(|it| it.resent).sum();
         if bytes > 0 && pending + bytes > allowed_bytes as u64 {
             return Err(RequestError::MemoryBusy);
         }
@@ -182,66 +166,25 @@ impl Replica {
     pub(super) fn check_exempt(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
         self.check_fixed_values(cx, op)?;
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
-        let Some(allowance) = self.least_allowance(cx) else { return Ok(0) };
-        let bytes = writes.stored_bytes().saturating_add(self.computed_bytes(op));
+        let Some(allowance) = least_allowance(self.group, self.raft, self.machine, cx) else { return Ok(0) };
+        let bytes = writes.stored_bytes().saturating_add(computed_bytes(self.machine, op));
         check_growth(bytes, allowance.growth_bytes)
             .inspect_err(|_| base::mark!("exempt_write_set_refused"))?;
         Ok(bytes)
-    }
-
-    /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.
-    pub(crate) fn gap_bytes(&mut self, op: &Op<'_>) -> u64 {
-        // Take the largest gap, not the sum: a pipeline usually extends one string many times.
-        op.commands().iter().map(|it| self.gap_bytes_of(it.spec, it.database, &it.args)).max().unwrap_or(0)
     }
 
     /// The padding of SETBIT or SETRANGE that the leader must make room for before it logs an operation. If
     /// the entry carries a memory allowance (a grant), the padding counts against that allowance instead, so
     /// that a command which doesn't fit fails alone and evicts nothing.
     pub(crate) fn unmetered_gap_bytes(&mut self, cx: &Context, op: &Op<'_>) -> u64 {
-        let bytes = self.gap_bytes(op);
-        if bytes > 0 && cx.shared.may_grant(cx.env) && self.least_allowance(cx).is_some() { 0 } else { bytes }
-    }
-
-    /// The bytes that a write set adds beyond its own size.
-    pub(crate) fn computed_bytes(&self, op: &Op<'_>) -> u64 {
-        let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return 0 };
-        writes.implied_growth(|database, key| self.stored_bytes(database, key))
-    }
-
-    /// The memory of a key; 0 if it is missing.
-    fn stored_bytes(&self, database: DatabaseId, key: &[u8]) -> u64 {
-        let found = self.machine.keyspace().and_then(|it| it.candidate(database, key, self.machine.time()));
-        found.map_or(0, |it| it.memory_bytes)
-    }
-
-    pub(crate) fn gap_bytes_of(&mut self, spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> u64 {
-        let Some(bytes) = offset_bytes(spec, args) else { return 0 };
-        let time = self.machine.time();
-        let Some(keyspace) = self.machine.keyspace_mut() else { return 0 };
-        let info = keyspace.database(database, time).key_info(args[1]);
-        bytes.saturating_sub(info.map_or(0, |info| info.memory_bytes))
-    }
-
-    /// The memory effects of each in-flight entry and of the open batch.
-    pub(crate) fn pending_memory(&self) -> impl Iterator<Item = &PendingMemory> {
-        self.inflight.iter().map(|inflight| &inflight.memory).chain([&self.admission.batch])
-    }
-
-    /// Whether this replica is serving and not backing off.
-    pub(crate) fn may_evict(&self, env: &Env) -> bool {
-        env.now() >= self.backoff_until && self.is_serving()
-    }
-
-    /// Records that the next operation removes a key of `bytes` bytes.
-    pub(crate) fn mark_removing(&mut self, cx: &mut Context, (database, key): DatabaseKey, bytes: u64) {
-        if self.admission.removing.entry(database).or_default().insert(key.clone()) {
-            self.admission.batch.freed += bytes;
-            self.admission.batch.keys.push((database, key));
-            cx.shared.memory.add_pending(self.group, None, 0, bytes);
-            if cx.shared.memory.add_pending(self.group, Some(database), 0, bytes) {
-                self.admission.batch.of_databases.entry(database).or_default().1 += bytes;
-            }
+        let bytes = gap_bytes(self.machine, op);
+        if bytes > 0
+            && cx.shared.may_grant(cx.env)
+            && least_allowance(self.group, self.raft, self.machine, cx).is_some()
+        {
+            0
+        } else {
+            bytes
         }
     }
 
@@ -258,9 +201,27 @@ impl Replica {
             // In the other keys, only fields have expired.
             if candidate.deadline.is_some_and(|at| at <= now) {
                 let bytes = candidate.memory_bytes;
-                self.mark_removing(cx, (*database, Bytes::copy_from_slice(key)), bytes);
+                self.proposals.mark_removing(cx, (*database, Bytes::copy_from_slice(key)), bytes);
             }
         }
+    }
+}
+
+impl Replica {
+    #[inline]
+    pub(crate) fn admission(&mut self) -> Admission<'_> {
+        let Self { group, raft, machine, values, clock, proposals, .. } = self;
+        Admission { group: *group, raft, machine, values, clock, proposals }
+    }
+
+    /// The number of keys that this replica has evicted.
+    pub fn evicted(&self) -> u64 {
+        self.evicted
+    }
+
+    /// Whether this replica is serving and not backing off.
+    pub(crate) fn may_evict(&self, env: &Env) -> bool {
+        env.now() >= self.backoff_until && self.is_serving()
     }
 
     /// Counts the evictions just applied. Every replica evicts the same keys, so only the leader reports
@@ -270,7 +231,7 @@ impl Replica {
         let evicted = keyspace.take_evicted();
         if self.raft.is_leader() {
             env.counters_mut().evicted += evicted;
-            self.admission.evicted += evicted;
+            self.evicted += evicted;
         }
     }
 }
@@ -306,4 +267,35 @@ pub(crate) fn growing_databases(op: &Op<'_>) -> BTreeSet<DatabaseId> {
 /// The estimated bytes that a command adds.
 fn bytes_of(invocation: &Invocation<'_>) -> u64 {
     invocation.args.iter().map(|arg| arg.len() as u64).sum::<u64>() + KEY_OVERHEAD_BYTES
+}
+
+/// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.
+pub(crate) fn gap_bytes(machine: &mut StateMachine, op: &Op<'_>) -> u64 {
+    // Take the largest gap, not the sum: a pipeline usually extends one string many times.
+    op.commands().iter().map(|it| gap_bytes_of(machine, it.spec, it.database, &it.args)).max().unwrap_or(0)
+}
+
+pub(crate) fn gap_bytes_of(
+    machine: &mut StateMachine,
+    spec: &Spec,
+    database: DatabaseId,
+    args: &[&[u8]],
+) -> u64 {
+    let Some(bytes) = offset_bytes(spec, args) else { return 0 };
+    let time = machine.time();
+    let Some(keyspace) = machine.keyspace_mut() else { return 0 };
+    let info = keyspace.database(database, time).key_info(args[1]);
+    bytes.saturating_sub(info.map_or(0, |info| info.memory_bytes))
+}
+
+/// The bytes that a write set adds beyond its own size.
+pub(crate) fn computed_bytes(machine: &StateMachine, op: &Op<'_>) -> u64 {
+    let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return 0 };
+    writes.implied_growth(|database, key| stored_bytes(machine, database, key))
+}
+
+/// The memory of a key; 0 if it is missing.
+fn stored_bytes(machine: &StateMachine, database: DatabaseId, key: &[u8]) -> u64 {
+    let found = machine.keyspace().and_then(|it| it.candidate(database, key, machine.time()));
+    found.map_or(0, |it| it.memory_bytes)
 }

@@ -1,8 +1,10 @@
 //! Applies committed entries in order, and completes the waiters of their operations.
 
 use super::Replica;
+use super::long_operations::start_digests;
 use super::pause::Pause;
-use super::read::{PlacedRead, execute_read};
+use super::proposals::{Batch, PlacedRead};
+use super::read::execute_read;
 use super::wakeup::Executed;
 use crate::key_changes::record_changes;
 use crate::shared::Context;
@@ -11,9 +13,11 @@ use env::request::{Outcome, Waiter};
 use env::trace::record::Kind;
 use keyspace::Keyspace;
 use raft::Input;
+use shard::StateMachine;
 use shard::change_stream::AppliedChange;
 use shard::state_machine::ApplyResult;
 use std::collections::VecDeque;
+use twophase::participant;
 
 impl Replica {
     /// Whether committed entries remain to be applied: in the next flush, or after a long write or a barrier.
@@ -30,14 +34,14 @@ impl Replica {
     }
 
     pub(super) fn apply(&mut self, cx: &mut Context, mut entries: VecDeque<Entry>) {
-        self.record_peak();
+        self.snapshots.record_peak(&self.machine);
         let leader_term = self.raft.is_leader().then(|| self.raft.term());
         let mut has_events = leader_term.is_some();
         let is_serving = self.is_serving();
         if let Some((indexes, keyspace)) = self.machine.indexes_mut() {
             // Keep pins while proposals are in flight: a former leader may be the only replica that applies
             // its last proposals with their pins.
-            indexes.ignore_pins(leader_term.is_none() && self.inflight.is_empty());
+            indexes.ignore_pins(leader_term.is_none() && !self.proposals.has_inflight());
             keyspace.set_encodings(cx.shared.encodings);
             keyspace.watch_changes(cx.shared.is_tracking);
             keyspace.set_journaled(cx.shared.is_streaming);
@@ -55,18 +59,23 @@ impl Replica {
                 self.pause = Pause::Blocking;
             }
             if self.pause != Pause::Off
-                || self.split_awaits_disk(&entry)
+                || self.split.must_await_disk(&self.raft, &self.machine, &entry)
                 || !self.machine.prepare_apply(&entry)
-                || self.awaits_values(cx, &entry, &entries)
+                || self.value_loader().awaits_values(cx, &entry, &entries)
                 || self.start_long_write(cx, &entry)
             {
                 entries.push_front(entry);
                 self.unapplied = entries;
-                self.postpone_snapshot_for_repair(cx.env);
+                self.snapshots.postpone_for_repair(&mut self.machine, cx.env);
                 break;
             }
-            let (waiters, reads, barriers) = self.take_proposal(cx, &entry);
-            has_events |= self.listen_for_events(cx, !waiters.is_empty(), leader_term == Some(entry.term));
+            let Batch { waiters, reads, barriers, .. } = self.proposals.take(cx, &entry);
+            has_events |= listen_for_events(
+                &mut self.machine,
+                cx,
+                !waiters.is_empty(),
+                leader_term == Some(entry.term),
+            );
             if cx.env.tracer().is_on() {
                 cx.env.trace_committed(self.group, entry.index);
             }
@@ -74,7 +83,8 @@ impl Replica {
                 Payload::Empty => {
                     self.machine.apply_empty(entry.index);
                     if self.raft.is_leader() && entry.term == self.raft.term() {
-                        self.take_over(cx);
+                        self.clock.take_over(&self.machine, cx.env);
+                        self.serve_when_due(cx);
                     }
                 }
                 Payload::Config(_) => self.machine.skip(entry.index),
@@ -83,10 +93,10 @@ impl Replica {
             if leader_term != Some(entry.term) {
                 self.machine.limit_replayed_deltas();
             }
-            self.finish_step_back(cx.env);
+            self.clock.finish_step_back(&self.machine, cx.env);
             self.detach_half(cx, &entry);
             if let Some(request) = self.machine.take_digest_request() {
-                self.start_digests(cx, request);
+                start_digests(self.group, &mut self.raft, &mut self.machine, cx, request);
             }
             for token in barriers {
                 self.handle_barrier_passed(cx, token);
@@ -94,7 +104,7 @@ impl Replica {
             self.applied_term = entry.term;
             cx.shared.limit_indexes(cx.env, self.group, &mut self.machine);
             cx.shared.turns.record_applied(self.group, entry.index, || self.machine.prepared_reply_bytes());
-            self.serve_granted_reads(cx);
+            self.follower().serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {
                 self.backlog.push(entry);
@@ -108,7 +118,7 @@ impl Replica {
             self.raft.persist_commit_index();
         }
         self.count_evicted(cx.env);
-        self.record_peak();
+        self.snapshots.record_peak(&self.machine);
         if !is_serving && let Some(keyspace) = self.machine.keyspace_mut() {
             // Discard the hit and miss counts: the replica that served the commands has counted them.
             keyspace.take_lookups();
@@ -116,20 +126,6 @@ impl Replica {
         if has_events {
             cx.shared.collect_events(cx.env, &mut self.machine);
         }
-    }
-
-    /// Decides whether this replica emits an entry's keyspace events, and returns the decision. Events go to
-    /// all nodes, so only one replica emits them: the replica that has proposed the entry, even if it no
-    /// longer leads.
-    fn listen_for_events(&mut self, cx: &mut Context, has_waiters: bool, leads_its_term: bool) -> bool {
-        let Some(keyspace) = self.machine.keyspace_mut() else { return false };
-        let is_own = has_waiters && !base::bug!(cx.env.config().bugs.former_leader_drops_events);
-        let emits_events = is_own || leads_its_term;
-        keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
-        // A node that has lost its catalog may still lead a shard.
-        cx.shared.has_lost_events |=
-            is_own && !cx.shared.is_loaded && cx.shared.event_classes == Default::default();
-        emits_events
     }
 
     fn apply_batch(
@@ -172,7 +168,8 @@ impl Replica {
                 ApplyResult::Rejected(error) => cx.complete(group, waiter, Outcome::Rejected(error)),
                 ApplyResult::Txn(status) => {
                     if let Waiter::Participant(token) = waiter {
-                        txns.handle_applied(cx, machine, group, token, status);
+                        txns.step(machine, cx.env.now(), participant::Input::Applied { token, status });
+                        cx.shared.dirty.push(group);
                     }
                 }
             }
@@ -189,7 +186,7 @@ impl Replica {
                 machine.set_in_entry(false);
             }
         });
-        self.update_lock_free();
+        self.txns.update_lock_free(&self.machine);
         if let Some(needed) = self.machine.take_awaited_memory().filter(|_| !waiters.is_empty()) {
             cx.shared.turns.record_overdraft(group, needed, cx.env.now());
         }
@@ -202,11 +199,30 @@ impl Replica {
         }
         let ready = self.machine.take_ready();
         if has_waiters {
-            self.wake_after_batch(cx, batch, &results, ready);
+            self.wakeups().wake_after_batch(cx, batch, &results, ready);
         }
         if self.machine.keyspace_mut().is_some_and(Keyspace::take_snapshot_aborted) {
-            self.abort_snapshot(cx.env);
-            self.request_snapshot();
+            self.snapshots.abort(&mut self.machine, cx.env);
+            self.snapshots.request();
         }
     }
+}
+
+/// Decides whether this replica emits an entry's keyspace events, and returns the decision. Events go to
+/// all nodes, so only one replica emits them: the replica that has proposed the entry, even if it no
+/// longer leads.
+fn listen_for_events(
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    has_waiters: bool,
+    leads_its_term: bool,
+) -> bool {
+    let Some(keyspace) = machine.keyspace_mut() else { return false };
+    let is_own = has_waiters && !base::bug!(cx.env.config().bugs.former_leader_drops_events);
+    let emits_events = is_own || leads_its_term;
+    keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
+    // A node that has lost its catalog may still lead a shard.
+    cx.shared.has_lost_events |=
+        is_own && !cx.shared.is_loaded && cx.shared.event_classes == Default::default();
+    emits_events
 }

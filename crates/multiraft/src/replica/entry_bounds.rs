@@ -4,9 +4,10 @@
 //! have the same revision, so a read of a revision ends its entry: two holders of a lock must not get the
 //! same fencing token.
 
+use super::proposals::BatchEnd;
 use super::{BATCH_BYTES, Replica};
 use crate::shared::Context;
-use catalog::state::databases::is_available;
+use crate::values::limits::needed_values;
 use shard::limits::WRITE_BYTES_MAX;
 use shard::op::upload::UploadOp;
 use shard::op::{Op, decode_op};
@@ -15,44 +16,25 @@ use shard::op::{Op, decode_op};
 /// that could still join it.
 pub(super) const HEADROOM_BYTES: usize = WRITE_BYTES_MAX + 2 * BATCH_BYTES;
 
-/// Whether the open batch takes more operations.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum BatchEnd {
-    /// More operations may join the batch.
-    #[default]
-    Open,
-    /// The batch must end: it ends with the read of a revision, or needs many values that may be cold.
-    Due,
-    /// Raft had no room when the batch should have ended, so the batch is returned to its waiters.
-    Missed,
-}
-
 impl Replica {
     /// Whether every operation that joins the open batch commits as soon as the local disk has it.
     #[inline]
     pub(crate) fn commits_alone(&self) -> bool {
-        self.raft.commits_alone(HEADROOM_BYTES) && self.is_serving() && !self.misses_batch_end()
-    }
-
-    /// Whether the open batch must end but can't, so that the next operation would be returned to its waiter
-    /// with the batch. Ending a batch takes room in Raft. If Raft rejected the batch, the batch would be
-    /// forwarded, and the next operation would overtake it.
-    #[inline]
-    pub(super) fn misses_batch_end(&self) -> bool {
-        self.batch_end == BatchEnd::Missed
-            || self.batch_end == BatchEnd::Due && !self.raft.accepts(2 * BATCH_BYTES)
+        self.raft.commits_alone(HEADROOM_BYTES)
+            && self.is_serving()
+            && !self.proposals.misses_batch_end(&self.raft)
     }
 
     /// Proposes the open batch, unless `op` may join it. `op` must be added next.
     #[inline]
     pub(super) fn end_batch_before(&mut self, cx: &mut Context, op: &Op<'_>) {
-        if self.misses_batch_end() {
-            self.batch_end = BatchEnd::Missed;
-            return;
+        let end = self.proposals.batch_end(&self.raft);
+        if end == BatchEnd::Missed {
+            return self.proposals.set_batch_end(end);
         }
-        if self.batch_end == BatchEnd::Due {
+        if end == BatchEnd::Due {
             self.propose(cx);
-        } else if !self.batch.is_empty()
+        } else if self.proposals.has_open_batch()
             && self.machine.is_long_write(op, cx.env.config().inline_work_bytes_max)
             && self.raft.accepts(HEADROOM_BYTES)
         {
@@ -60,32 +42,15 @@ impl Replica {
             self.propose(cx);
         }
         if cx.shared.may_grant(cx.env) && op.may_be_metered() {
-            let is_local = self.id().is_local();
-            let metering = self.batch_metering.get_or_insert_default();
-            metering.has_prepare |= matches!(op, Op::Txn(_));
-            // An operation without commands, such as the end of an upload, may stand for any command.
-            let commands = op.commands();
-            metering.has_deltas |=
-                is_local && (commands.is_empty() || commands.iter().any(|it| is_available(it.database)));
+            self.proposals.meter(op, self.id().is_local());
         }
+        let values = &cx.shared.values;
         if may_read_revision(op)
-            || cx.shared.values.is_used_anywhere() && self.fills_batch_with_values(&cx.shared.values, op)
+            || values.is_used_anywhere()
+                && values
+                    .fills_entry(self.proposals.add_cold_bytes(needed_values(&self.machine, op, false).1))
         {
-            self.batch_end = BatchEnd::Due;
-        }
-    }
-
-    /// Like `end_batch_before`, for an encoded operation.
-    pub(super) fn end_batch_before_encoded(&mut self, cx: &mut Context, mut op: &[u8]) {
-        if let Ok(op) = decode_op(&mut op) {
-            self.end_batch_before(cx, &op);
-        }
-    }
-
-    /// Records a read that is placed at the end of the open batch.
-    pub(super) fn record_placed_read(&mut self, query: &[u8]) {
-        if self.batch_end == BatchEnd::Open && queries_revision(query) {
-            self.batch_end = BatchEnd::Due;
+            self.proposals.set_batch_end(BatchEnd::Due);
         }
     }
 }

@@ -20,15 +20,18 @@ pub fn reports_removal(env: &Env, database: DatabaseId, key: &[u8]) -> bool {
 impl Replica {
     /// Proposes the removal of expired keys, if this replica is serving.
     pub(crate) fn expire(&mut self, cx: &mut Context) {
-        if !self.may_expire(cx.env) || cx.env.now() < self.backoff_until || !self.is_serving() {
+        if !self.clock.may_expire(&self.machine, cx.env)
+            || cx.env.now() < self.backoff_until
+            || !self.is_serving()
+        {
             return;
         }
-        let wall = self.time(cx.env);
-        if self.machine.next_expiry().is_none_or(|first| first > wall) || self.has_pending_maintenance() {
+        let wall = self.clock.time(cx.env);
+        if self.machine.next_expiry().is_none_or(|first| first > wall) || self.proposals.has_maintenance() {
             return;
         }
         let mut keys = self.machine.expired(wall, EXPIRE_KEYS_MAX);
-        keys.retain(|(database, key)| self.may_remove_key(*database, key));
+        keys.retain(|(database, key)| self.locks().may_remove_key(*database, key));
         if keys.is_empty() {
             // All expired keys are locked by unresolved transactions.
             self.backoff_until = cx.env.now() + PROPOSAL_BACKOFF;
@@ -37,20 +40,20 @@ impl Replica {
         let reported = keys.iter().filter(|(database, key)| reports_removal(cx.env, *database, key)).count();
         cx.env.counters_mut().expired += reported as u64;
         if cx.shared.memory.is_limited() {
-            self.mark_expired(cx, &keys, wall);
+            self.admission().mark_expired(cx, &keys, wall);
         }
         let op = Op::Expire(keys.iter().map(|(database, key)| (*database, &key[..])).collect());
         let mut bytes = Vec::new();
         encode_op(&mut bytes, &op);
-        self.batch_has_maintenance = true;
-        self.last_time = wall;
+        self.proposals.mark_maintenance();
+        self.clock.advance(wall);
         self.write_encoded(cx, Waiter::None, None, &bytes);
     }
 
     /// Proposes the removal of all expired keys of local databases. Keys that are only hidden would reappear
     /// if the time went back.
     pub(super) fn expire_all_local_keys(&mut self, cx: &mut Context) {
-        let mut keys = self.machine.expired(self.last_time.max(self.machine.time()), usize::MAX);
+        let mut keys = self.machine.expired(self.clock.latest(&self.machine), usize::MAX);
         keys.retain(|(database, _)| !is_available(*database));
         cx.env.counters_mut().expired += keys.len() as u64;
         for keys in keys.chunks(EXPIRE_KEYS_MAX) {
@@ -70,22 +73,14 @@ impl Replica {
         cx.shared.dirty.push(self.group);
     }
 
-    /// Whether this node's clock can be trusted to remove expired keys. Otherwise they are only hidden. A
-    /// removal in an available database replicates everywhere, so the local group also needs most clocks to
-    /// agree.
-    fn may_expire(&self, env: &Env) -> bool {
-        !self.is_rewinding()
-            && if self.id().is_local() { env.clock_agreement().agree } else { !env.clock_skewed() }
-    }
-
     /// When the next key must be expired, if this replica is serving.
     pub(crate) fn next_expiry(&self, env: &Env) -> Option<Time> {
-        if !self.is_serving() || !self.may_expire(env) {
+        if !self.is_serving() || !self.clock.may_expire(&self.machine, env) {
             return None;
         }
         // Most shards have no key with a TTL, and needn't scan the proposals in flight.
-        let first = self.machine.next_expiry().filter(|_| !self.has_pending_maintenance())?;
-        let at = if first <= self.last_time { Time::ZERO } else { env.clock().instant_of(first) };
+        let first = self.machine.next_expiry().filter(|_| !self.proposals.has_maintenance())?;
+        let at = if first <= self.clock.last_time() { Time::ZERO } else { env.clock().instant_of(first) };
         Some(at.max(self.backoff_until))
     }
 }

@@ -9,6 +9,7 @@ use crate::shared::{Context, Shared};
 use base::{Acknowledgement, GroupId, NodeId};
 use env::wire::reads::{Grant, Point, ReadMessage, RequestId};
 use env::{Env, Io};
+use raft::Raft;
 
 impl MultiRaft {
     /// Handles a follower's request for grants. All points are taken in one step and sent in one reply,
@@ -30,8 +31,8 @@ impl MultiRaft {
                 continue;
             };
             replica.requests += 1;
-            let is_confirmed = is_unchecked || replica.is_confirmed_by(from, acknowledgement);
-            match (!is_confirmed).then(|| replica.confirm(cx)).flatten() {
+            let is_confirmed = is_unchecked || is_confirmed_by(&replica.raft, from, acknowledgement);
+            match (!is_confirmed).then(|| cx.confirm(replica.group, &mut replica.raft)).flatten() {
                 Some(round) => {
                     cx.shared.confirmations.hold(cx.env, group, round, HeldResult::Grant(from, id))
                 }
@@ -57,16 +58,6 @@ impl Shared {
 }
 
 impl Replica {
-    /// Whether the acknowledgement in a request of node `from` confirms this leader for that request.
-    pub(super) fn is_confirmed_by(&self, from: NodeId, acknowledgement: Option<Acknowledgement>) -> bool {
-        let is_confirmed =
-            acknowledgement.is_some_and(|it| it.replica.node == from && self.raft.is_confirmed_by(it));
-        if is_confirmed {
-            base::mark!("request_confirms_its_leader");
-        }
-        is_confirmed
-    }
-
     /// Takes the point for a read whose leadership is confirmed. Returns `None` if the read would have to
     /// wait. The commit index is sent after the grant, so that `follower` reaches the point and doesn't pass
     /// it first.
@@ -82,8 +73,17 @@ impl Replica {
             index: self.machine.applied(),
             term: self.applied_term,
             time,
-            is_time_current: !self.is_past_time_bound(cx.env),
+            is_time_current: !self.clock.is_past_time_bound(&self.machine, cx.env),
             has_woken: self.wait_queue.has_woken(),
         })
     }
+}
+
+/// Whether the acknowledgement in a request of node `from` confirms this leader for that request.
+pub(super) fn is_confirmed_by(raft: &Raft, from: NodeId, acknowledgement: Option<Acknowledgement>) -> bool {
+    let is_confirmed = acknowledgement.is_some_and(|it| it.replica.node == from && raft.is_confirmed_by(it));
+    if is_confirmed {
+        base::mark!("request_confirms_its_leader");
+    }
+    is_confirmed
 }

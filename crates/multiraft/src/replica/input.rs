@@ -21,7 +21,9 @@ impl Replica {
     /// answers a heartbeat at once, without a flush.
     pub(crate) fn handle_message(&mut self, cx: &mut Context, message: raft::Message) {
         self.learn_catch_up_index(cx.env, &message);
-        if self.refuses_message(cx.env, &message) || self.lacks_memory_for(&message) {
+        let lacks_memory = self.misfit.is_some()
+            && matches!(&message.body, raft::Body::Append { entries, .. } if !entries.is_empty());
+        if self.refuses_message(cx.env, &message) || lacks_memory {
             return base::mark!("follower_refuses_entries");
         }
         if !message.body.is_heartbeat() || self.is_busy() || !self.effects.is_empty() {

@@ -4,6 +4,7 @@
 
 use super::Replica;
 use base::{Duration, Index, ReplicaId, Time};
+use raft::Raft;
 use std::collections::VecDeque;
 
 /// A replica is behind if it lacks an entry of a period that began this long ago. The status promises a
@@ -13,9 +14,37 @@ const LAG_MAX: Duration = Duration::from_millis(950);
 /// The resolution of the history.
 const PERIOD: Duration = Duration::from_millis(50);
 
+/// The recent commits that tell whether a replica or its followers are behind.
+#[derive(Debug, Default)]
+pub(crate) struct Lag {
+    /// The commits of this leader.
+    commits: CommitHistory,
+    /// The commits that this replica couldn't apply at once, as leader or follower.
+    unapplied: CommitHistory,
+}
+
 /// A replica's recent commits: the start of each period that had commits, and the period's last commit index.
 #[derive(Debug, Default)]
-pub(super) struct CommitHistory(VecDeque<(Time, Index)>);
+struct CommitHistory(VecDeque<(Time, Index)>);
+
+impl Lag {
+    /// Records the commit index, at every flush.
+    pub(super) fn record(&mut self, raft: &Raft, now: Time, is_applying: bool) {
+        if raft.is_leader() {
+            self.commits.record(now, raft.commit_index());
+        } else {
+            self.commits.0.clear();
+        }
+        if is_applying {
+            self.unapplied.record(now, raft.commit_index());
+        }
+    }
+
+    /// Whether this replica has known for a second that an entry after `applied` is committed.
+    pub(crate) fn applies_late(&self, applied: Index, now: Time) -> bool {
+        applied < self.unapplied.due(now)
+    }
+}
 
 impl CommitHistory {
     fn record(&mut self, now: Time, commit: Index) {
@@ -37,26 +66,9 @@ impl CommitHistory {
 }
 
 impl Replica {
-    /// Records the commit index, at every flush.
-    pub(super) fn record_commit(&mut self, now: Time) {
-        if self.raft.is_leader() {
-            self.commit_history.record(now, self.raft.commit_index());
-        } else {
-            self.commit_history.0.clear();
-        }
-        if self.is_applying() {
-            self.unapplied_history.record(now, self.raft.commit_index());
-        }
-    }
-
-    /// Whether this replica has known for a second that an entry is committed, and hasn't applied the entry.
-    pub(crate) fn applies_late(&self, now: Time) -> bool {
-        self.applied() < self.unapplied_history.due(now)
-    }
-
     /// As leader: the replicas that lack entries which were committed a second ago.
     pub fn lagging_replicas(&self, now: Time) -> impl Iterator<Item = ReplicaId> {
-        let due = self.commit_history.due(now);
+        let due = self.lag.commits.due(now);
         self.raft.progress().filter(move |(_, progress)| progress.matched() < due).map(|(id, _)| id)
     }
 }

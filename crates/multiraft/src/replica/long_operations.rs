@@ -12,9 +12,8 @@ use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use crate::values::Purpose;
-use base::UnixMillis;
 use base::codec::{Decode, Encode};
-use base::{Duration, Entry, GroupId, NodeId, Time};
+use base::{Duration, Entry, GroupId, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use env::Io;
 use env::api::{LongOperation, LongWork, ValueTask};
@@ -22,6 +21,7 @@ use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
 use env::wire::indexes::PinAnswer;
+use raft::Raft;
 use search::wire::{Answer, Question, Subject};
 use shard::StateMachine;
 use shard::errors::RequestError;
@@ -51,21 +51,6 @@ impl Replica {
         self.forked_at = cx.env.now();
         cx.env.emit(LongWork::Write(entry.index, fork).into_effect(self.group));
         true
-    }
-
-    /// Starts to compute the digests that the last entry has asked for.
-    pub(super) fn start_digests(&mut self, cx: &mut Context, request: DigestRequest) {
-        // Without a leader, the log is being replayed, and the request is old.
-        let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
-        match self.machine.keyspace().and_then(|keyspace| fork.cold_values(keyspace)) {
-            Some(load) => {
-                let purpose = Purpose::Digests(request.asker, request.id);
-                cx.shared.values.start(cx.env, self.group, purpose, ValueTask::Digests(load, fork));
-            }
-            None => cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(self.group)),
-        }
-        // Followers would otherwise apply the entry only with the next heartbeat.
-        cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
     }
 }
 
@@ -176,4 +161,25 @@ impl MultiRaft {
             }
         }
     }
+}
+
+/// Starts to compute the digests that the last entry has asked for.
+pub(super) fn start_digests(
+    group: GroupId,
+    raft: &mut Raft,
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    request: DigestRequest,
+) {
+    // Without a leader, the log is being replayed, and the request is old.
+    let Some(fork) = raft.leader().and_then(|_| machine.fork_digests(request)) else { return };
+    match machine.keyspace().and_then(|keyspace| fork.cold_values(keyspace)) {
+        Some(load) => {
+            let purpose = Purpose::Digests(request.asker, request.id);
+            cx.shared.values.start(cx.env, group, purpose, ValueTask::Digests(load, fork));
+        }
+        None => cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(group)),
+    }
+    // Followers would otherwise apply the entry only with the next heartbeat.
+    cx.env.peers().keys().for_each(|node| raft.announce_commit(*node));
 }

@@ -6,14 +6,15 @@
 //! majority has the demotion on disk.
 
 use super::Replica;
+use super::transfer::Handover;
 use crate::shared::Context;
 use base::log::{ConfigStep, Transition};
-use base::{ConfigChange, Duration, Index, ReplicaId};
+use base::{ConfigChange, Duration, GroupId, Index, ReplicaId};
 use bytes::Bytes;
 use catalog::state::leaders::Leaders;
 use catalog::state::placement::Placement;
 use env::Env;
-use raft::ProgressState;
+use raft::{ProgressState, Raft};
 
 /// A follower at most this many entries behind has caught up: the next append brings the rest.
 pub(super) const CAUGHT_UP_ENTRIES: u64 = 256;
@@ -25,112 +26,22 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// replica.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
 
-impl Replica {
-    /// The size of a quorum.
-    pub(crate) fn majority(&self) -> u32 {
-        self.raft.membership().voters.len() as u32 / 2 + 1
-    }
+/// A read-only view of a group's members, and of their progress if this replica leads.
+#[derive(Clone, Copy)]
+pub(super) struct Members<'a> {
+    pub(super) group: GroupId,
+    pub(super) raft: &'a Raft,
+}
 
-    /// Whether this replica leads, and the group's replicas match `wanted`.
-    pub fn is_settled(&self, wanted: &Placement) -> bool {
-        let members = self.raft.membership();
-        self.is_serving()
-            && !members.is_joint()
-            && (members.voters.len(), members.learners.len())
-                == (wanted.replicas.len(), wanted.learners.len())
-            && self.missing_voters(wanted).next().is_none()
-    }
-
-    /// The voters of `wanted` that the group has yet to get.
-    pub fn missing_voters<'a>(&'a self, wanted: &'a Placement) -> impl Iterator<Item = &'a ReplicaId> {
-        let voters = &self.raft.membership().voters;
-        wanted.replicas.iter().filter(|voter| !voters.contains(voter) && !self.stays_sole_voter(wanted))
-    }
-
+impl Members<'_> {
     /// Whether this replica is the only voter, and `wanted` has only one voter, on this node. The wanted
     /// voter has another generation if a move was taken back. This replica stays anyway, because no other
     /// replica could hold the data during the replacement.
     fn stays_sole_voter(&self, wanted: &Placement) -> bool {
         let members = self.raft.membership();
-        matches!(wanted.replicas[..], [only] if only.node == self.id().node)
+        matches!(wanted.replicas[..], [only] if only.node == self.raft.id().node)
             && !members.is_joint()
-            && members.voters.iter().eq([&self.id()])
-    }
-
-    /// Whether `wanted` asks nothing of this replica.
-    pub(crate) fn is_placed(&self, wanted: &Placement, leaders: &Leaders) -> bool {
-        match self.raft.is_leader() {
-            true => {
-                self.is_settled(wanted)
-                    && leaders.of(self.group, wanted).is_some_and(|it| it.node == self.id().node)
-            }
-            false => wanted.all().any(|replica| replica == self.id()),
-        }
-    }
-
-    /// Proposes the next change towards `wanted`, if this replica is serving and no change or transfer is in
-    /// progress. With `needs_removed`, the meta group also waits for removed nodes that are silent.
-    pub(crate) fn tick_membership(&mut self, cx: &mut Context, wanted: &Placement, needs_removed: bool) {
-        if !self.is_serving() || self.raft.membership().is_joint() || self.raft.transferring_to().is_some() {
-            return;
-        }
-        let Some(change) = self.next_change(cx.env, wanted, needs_removed) else { return };
-        if !self.waits_for_room(cx, &change)
-            && !self.waits_for_indexes(cx.env, &change)
-            && let Some(change) = self.hand_over_before(cx, change)
-            && self.raft.propose_config(change).is_ok()
-        {
-            self.awaits_room_since = None;
-            cx.shared.dirty.push(self.group);
-        }
-    }
-
-    /// Whether a change that adds a replica must wait for room on the replica's node. It waits while keys
-    /// have yet to be evicted for that node. It also waits for a new snapshot, if replaying the log would
-    /// bring many removed keys back for a while.
-    fn waits_for_room(&mut self, cx: &Context, change: &ConfigChange) -> bool {
-        let (now, memory) = (cx.env.now(), &cx.shared.memory);
-        let mut targets = change.steps.iter().filter_map(|step| match *step {
-            ConfigStep::AddLearner(new) if self.is_shard() && !self.raft.membership().contains(new) => {
-                Some(new.node)
-            }
-            _ => None,
-        });
-        let must_evict =
-            targets.clone().any(|it| memory.must_evict_for(it, self.group, self.machine.data_bytes()));
-        let must_compact =
-            !must_evict && targets.any(|it| memory.is_tight_for(it, self.replay_excess_bytes()));
-        if must_compact {
-            self.request_snapshot();
-        }
-        let waits = must_evict || must_compact || self.awaits_room_since.is_some() && self.is_snapshotting();
-        self.awaits_room_since = waits.then(|| self.awaits_room_since.unwrap_or(now));
-        self.awaits_room_since.is_some_and(|since| now.since(since) < ROOM_WAIT_MAX)
-    }
-
-    /// Whether a change must wait because it would replace working voters by voters that are still building
-    /// search indexes. A change that adds redundancy never waits.
-    fn waits_for_indexes(&mut self, env: &mut Env, change: &ConfigChange) -> bool {
-        let before = self.raft.membership().voters.clone();
-        let mut after = Vec::from_iter(before.iter().copied());
-        for step in &change.steps {
-            match *step {
-                ConfigStep::Update(_) => {}
-                ConfigStep::AddVoter(new) => after.push(new),
-                ConfigStep::AddLearner(old) | ConfigStep::Remove(old) => after.retain(|it| *it != old),
-            }
-        }
-        let is_up = |it: &ReplicaId| *it == self.id() || self.has_recent_contact(env, *it);
-        if after.len() > before.len()
-            || before.iter().all(|it| after.contains(it))
-            || !before.iter().all(is_up)
-        {
-            return false;
-        }
-        // If this replica leaves, any of the others may be elected.
-        let leaves = !after.contains(&self.id());
-        after.retain(|it| (leaves || !before.contains(it)) && self.has_caught_up(env, *it));
-        after.into_iter().filter(|it| self.has_own_indexes(env, *it) != Some(true)).count() > 0
+            && members.voters.iter().eq([&self.raft.id()])
     }
 
     fn next_change(&self, env: &Env, wanted: &Placement, needs_removed: bool) -> Option<ConfigChange> {
@@ -210,7 +121,7 @@ impl Replica {
         is_removed && (is_needed || replica == self.raft.id() || self.has_recent_contact(env, replica))
     }
 
-    fn has_recent_contact(&self, env: &Env, replica: ReplicaId) -> bool {
+    pub(super) fn has_recent_contact(&self, env: &Env, replica: ReplicaId) -> bool {
         let progress = self.raft.progress_of(replica);
         progress.is_some_and(|progress| env.now().since(progress.last_contact()) < CONTACT_TIMEOUT)
     }
@@ -224,8 +135,100 @@ impl Replica {
             && behind <= CAUGHT_UP_ENTRIES
             && env.now().since(progress.last_contact()) < env.config().election_timeout
     }
+
+    pub(super) fn is_eligible(&self, env: &Env, voter: ReplicaId) -> bool {
+        voter != self.raft.id()
+            && env.peers().get(&voter.node).is_some_and(|peer| peer.can_lead())
+            && self.has_caught_up(env, voter)
+    }
+}
+
+impl Replica {
+    pub(super) fn members(&self) -> Members<'_> {
+        Members { group: self.group, raft: &self.raft }
+    }
+
+    /// Whether this replica leads, and the group's replicas match `wanted`.
+    pub fn is_settled(&self, wanted: &Placement) -> bool {
+        let members = self.raft.membership();
+        self.is_serving()
+            && !members.is_joint()
+            && (members.voters.len(), members.learners.len())
+                == (wanted.replicas.len(), wanted.learners.len())
+            && self.missing_voters(wanted).next().is_none()
+    }
+
+    /// The voters of `wanted` that the group has yet to get.
+    pub fn missing_voters<'a>(&'a self, wanted: &'a Placement) -> impl Iterator<Item = &'a ReplicaId> {
+        let voters = &self.raft.membership().voters;
+        wanted
+            .replicas
+            .iter()
+            .filter(|voter| !voters.contains(voter) && !self.members().stays_sole_voter(wanted))
+    }
+
+    /// Whether `wanted` asks nothing of this replica.
+    pub(crate) fn is_placed(&self, wanted: &Placement, leaders: &Leaders) -> bool {
+        match self.raft.is_leader() {
+            true => {
+                self.is_settled(wanted)
+                    && leaders.of(self.group, wanted).is_some_and(|it| it.node == self.id().node)
+            }
+            false => wanted.all().any(|replica| replica == self.id()),
+        }
+    }
+
+    /// Proposes the next change towards `wanted`, if this replica is serving and no change or transfer is in
+    /// progress. With `needs_removed`, the meta group also waits for removed nodes that are silent.
+    pub(crate) fn tick_membership(&mut self, cx: &mut Context, wanted: &Placement, needs_removed: bool) {
+        if !self.is_serving() || self.raft.membership().is_joint() || self.raft.transferring_to().is_some() {
+            return;
+        }
+        let Some(change) = self.members().next_change(cx.env, wanted, needs_removed) else { return };
+        if self.waits_for_room(cx, &change) || self.succession().waits_for_indexes(cx.env, &change) {
+            return;
+        }
+        match self.succession().hand_over_before(cx.env, change) {
+            Handover::Propose(change) => {
+                if self.raft.propose_config(change).is_ok() {
+                    self.awaits_room_since = None;
+                    cx.shared.dirty.push(self.group);
+                }
+            }
+            Handover::TransferTo(successor) => self.transfer_to(cx, successor),
+            Handover::Wait => {}
+        }
+    }
+
+    /// Whether a change that adds a replica must wait for room on the replica's node. It waits while keys
+    /// have yet to be evicted for that node. It also waits for a new snapshot, if replaying the log would
+    /// bring many removed keys back for a while.
+    fn waits_for_room(&mut self, cx: &Context, change: &ConfigChange) -> bool {
+        let (now, memory) = (cx.env.now(), &cx.shared.memory);
+        let mut targets = change.steps.iter().filter_map(|step| match *step {
+            ConfigStep::AddLearner(new) if self.is_shard() && !self.raft.membership().contains(new) => {
+                Some(new.node)
+            }
+            _ => None,
+        });
+        let must_evict =
+            targets.clone().any(|it| memory.must_evict_for(it, self.group, self.machine.data_bytes()));
+        let must_compact = !must_evict
+            && targets.any(|it| memory.is_tight_for(it, self.snapshots.replay_excess_bytes(&self.machine)));
+        if must_compact {
+            self.snapshots.request();
+        }
+        let waits = must_evict || must_compact || self.awaits_room_since.is_some() && self.is_snapshotting();
+        self.awaits_room_since = waits.then(|| self.awaits_room_since.unwrap_or(now));
+        self.awaits_room_since.is_some_and(|since| now.since(since) < ROOM_WAIT_MAX)
+    }
 }
 
 fn change(steps: Vec<ConfigStep>) -> ConfigChange {
     ConfigChange { transition: Transition::Auto, steps, context: Bytes::new() }
+}
+
+/// The size of a quorum.
+pub(crate) fn majority(raft: &Raft) -> u32 {
+    raft.membership().voters.len() as u32 / 2 + 1
 }

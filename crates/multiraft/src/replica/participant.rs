@@ -2,8 +2,8 @@
 //! the parts of one-phase commits.
 
 use super::Replica;
-use super::large_parts::is_oversized_batch;
 use super::locks::Parked;
+use super::upload::without_uploaded_locks;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use crate::values::reads::ReadPart;
@@ -17,14 +17,12 @@ use env::trace::propagation::SpanId;
 use env::trace::record::Kind;
 use env::wire::TxnMessage;
 use env::{Env, Io};
-use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
 use shard::{StateMachine, lock_set};
 use std::collections::VecDeque;
 use twophase::participant::{Effect, Input};
 use twophase::{
-    Operation, Participant, ParticipantConfig, PendingTxn, Reply, ReplyBody, RequestBody, Requester, TxId,
-    TxnStatus,
+    Operation, Participant, ParticipantConfig, PendingTxn, Reply, ReplyBody, RequestBody, Requester,
 };
 
 /// An upper bound on an entry's size beyond its operations.
@@ -35,14 +33,13 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 pub struct TxnState {
     /// The protocol state, which is active while this replica leads.
     pub(crate) participant: Participant,
-    pub(super) effects: Outbox<Effect>,
+    effects: Outbox<Effect>,
     /// Whether no lock is held or promised and no read window is open. Single-shard commands then skip the
     /// lock checks.
     pub(crate) lock_free: bool,
     /// Local commands waiting for locks, in arrival order.
     pub(super) parked: VecDeque<Parked>,
-    /// Barriers that wait for the open batch.
-    pub(super) barriers: Vec<u64>,
+
     /// No leased window opens before this time.
     pub(super) embargo_until: Time,
 }
@@ -53,13 +50,13 @@ impl TxnState {
         self.participant.waiting()
     }
 
-    pub(super) fn new(config: ParticipantConfig) -> Self {
+    pub(crate) fn new(config: ParticipantConfig) -> Self {
         Self {
             participant: Participant::new(config),
             effects: Outbox::new(),
             lock_free: true,
             parked: VecDeque::new(),
-            barriers: Vec::new(),
+
             embargo_until: Time::ZERO,
         }
     }
@@ -78,18 +75,15 @@ impl TxnState {
         counts.recoveries += counters.recoveries;
     }
 
-    /// Tells the participant that its proposal `token` has been applied.
-    pub(super) fn handle_applied(
-        &mut self,
-        cx: &mut Context,
-        machine: &StateMachine,
-        group: GroupId,
-        token: u64,
-        status: Option<TxnStatus>,
-    ) {
-        let input = Input::Applied { token, status };
-        self.participant.step(cx.env.now(), machine.txns(), input, &mut self.effects);
-        cx.shared.dirty.push(group);
+    /// Steps the participant. Its effects wait until the replica drains them.
+    #[inline]
+    pub(super) fn step(&mut self, machine: &StateMachine, now: Time, input: Input) {
+        self.participant.step(now, machine.txns(), input, &mut self.effects);
+    }
+
+    #[inline]
+    pub(super) fn update_lock_free(&mut self, machine: &StateMachine) {
+        self.lock_free = machine.txns().locks().is_empty() && self.participant.holds_no_locks();
     }
 }
 
@@ -100,16 +94,10 @@ impl Replica {
         self.txns.participant.prepared_transactions(self.machine.txns()).map(|txn| (self.group, txn))
     }
 
-    /// Injects known bugs, for the simulator.
-    pub(crate) fn set_bugs(&mut self, bugs: twophase::bugs::Bugs) {
-        self.txns = TxnState::new(ParticipantConfig { bugs, ..ParticipantConfig::new(self.group) });
-    }
-
     /// Steps the participant and executes its effects at once, so that its proposals precede the single-shard
     /// commands that rely on them.
     pub(crate) fn step_participant(&mut self, cx: &mut Context, input: Input) {
-        let txns = &mut self.txns;
-        txns.participant.step(cx.env.now(), self.machine.txns(), input, &mut txns.effects);
+        self.txns.step(&self.machine, cx.env.now(), input);
         self.drain_participant(cx);
         cx.shared.dirty.push(self.group);
     }
@@ -118,22 +106,19 @@ impl Replica {
     pub(super) fn begin_participating(&mut self, cx: &mut Context) {
         self.step_participant(cx, Input::WallClock(cx.env.wall()));
         self.step_participant(cx, Input::BecameLeader);
-        self.proposed_fence = self.machine.mapping().newest();
-        self.update_lock_free();
+        self.proposals.fence = self.machine.mapping().newest();
+        self.txns.update_lock_free(&self.machine);
     }
 
     /// Deactivates the participant, and hands back the commands that waited for locks.
     pub(super) fn stop_participating(&mut self, cx: &mut Context) {
         self.txns.add_to(&mut cx.env.counters_mut().transactions);
         self.step_participant(cx, Input::LostLeadership);
-        self.txns.barriers = Vec::new();
-        for inflight in &mut self.inflight {
-            inflight.barriers = Vec::new();
-        }
+        self.proposals.clear_barriers();
         for Parked { waiter, request, .. } in std::mem::take(&mut self.txns.parked) {
             cx.complete(self.group, waiter, Outcome::NotLeader(Some(request)));
         }
-        self.update_lock_free();
+        self.txns.update_lock_free(&self.machine);
     }
 
     /// Handles a 2PC request, if this replica is serving.
@@ -143,7 +128,10 @@ impl Replica {
         }
         if let RequestBody::Prepare(prepare) = &mut request.body {
             let now = cx.env.now();
-            if cx.env.disk().is_full() || self.refuses_prepares(now) || self.is_quiet_for_split(now) {
+            if cx.env.disk().is_full()
+                || self.clock.refuses_prepares(now)
+                || self.split.is_quiet(&self.machine, now)
+            {
                 base::mark!("a_full_disk_prepares_nothing");
                 let rejection = twophase::Rejection::Busy;
                 let reply =
@@ -152,18 +140,19 @@ impl Replica {
                 return;
             }
             if cx.shared.needs_admission(cx.env)
-                && let Err(rejection) = self.admit_part(cx, prepare)
+                && let Err(rejection) = self.admission().admit_part(cx, prepare)
             {
                 // The rejection must be logged, or a duplicate of the request could be accepted later.
                 prepare.operations = lock_set::rejection(&rejection.to_resp());
             }
-            self.add_uploaded_locks(cx, prepare);
-            self.lock_expiring_keys(cx.env, prepare);
+            self.admission().add_uploaded_locks(cx, prepare);
+            self.clock.lock_expiring_keys(&self.machine, cx.env, prepare);
         }
         let span = if cx.env.tracer().is_on() { SpanId::of_request(&request.body) } else { None };
         let key = span.map(|span_id| TraceKey::Span(self.group, span_id));
         let events_before = key.map(|key| cx.env.tracer().event_count(key));
-        let ends_commands = matches!(request.body, RequestBody::Resolve { id, .. } if self.frees_locks(id));
+        let ends_commands =
+            matches!(request.body, RequestBody::Resolve { id, .. } if self.locks().frees_locks(id));
         self.step_participant(cx, Input::Request(request));
         if ends_commands {
             // Single-shard commands go before the next Prepare, or a stream of pipelines would starve them.
@@ -175,28 +164,6 @@ impl Replica {
         {
             cx.env.trace(key, self.group, Kind::Waits, 0);
         }
-    }
-
-    /// Whether resolving transaction `id` frees its locks: the transaction is prepared, and isn't a freeze.
-    /// The locks of a freeze must pass to its successor.
-    fn frees_locks(&self, id: TxId) -> bool {
-        self.machine.txns().prepared_part(id).is_some_and(|(locks, result)| {
-            // A one-byte result doesn't prove a freeze, because a write set's result is one byte too.
-            result.len() > 1 || !locks.iter().any(twophase::Lock::is_update)
-        })
-    }
-
-    fn admit_part(&mut self, cx: &mut Context, prepare: &twophase::Prepare) -> Result<(), RequestError> {
-        let Some((condition, part)) = lock_set::decode(&prepare.operations) else { return Ok(()) };
-        let op = Op::Transaction(part);
-        if is_oversized_batch(&mut self.machine, cx.env, condition, &op) {
-            base::mark!("oversized_batch_refused");
-            return Err(RequestError::Other(lock_set::BATCH_TOO_LARGE.into()));
-        }
-        if cx.shared.values.is_used_anywhere() {
-            self.check_values(&cx.shared.values, &op, Some(prepare.participants.len()))?;
-        }
-        self.admit(cx, &op)
     }
 
     /// Flushes the participant before the batch is closed. Returns whether it had any effects.
@@ -212,7 +179,7 @@ impl Replica {
 
     fn drain_participant(&mut self, cx: &mut Context) -> bool {
         if self.txns.effects.is_empty() {
-            self.update_lock_free();
+            self.txns.update_lock_free(&self.machine);
             return false;
         }
         let mut freed = false;
@@ -228,7 +195,7 @@ impl Replica {
                         cx.env.trace(key, self.group, Kind::Locks, locks);
                         cx.env.tracer_mut().alias(key, TraceKey::Proposal(self.group, token));
                     }
-                    let operation = self.without_uploaded_locks(operation);
+                    let operation = without_uploaded_locks(&self.machine, operation);
                     self.write(cx, Waiter::Participant(token), &Op::Txn(&operation.to_bytes()));
                 }
                 Effect::Reply { to, reply } => {
@@ -258,7 +225,7 @@ impl Replica {
         if let Some(until) = self.txns.participant.windows_until() {
             self.raft.pin_leadership_until(until);
         }
-        self.update_lock_free();
+        self.txns.update_lock_free(&self.machine);
         if freed {
             self.unpark(cx);
             self.resume_sessions(cx);
@@ -266,32 +233,22 @@ impl Replica {
         true
     }
 
-    #[inline]
-    pub(super) fn update_lock_free(&mut self) {
-        self.txns.lock_free =
-            self.machine.txns().locks().is_empty() && self.txns.participant.holds_no_locks();
-    }
-
     /// Whether an encoded operation, if proposed now, is certain to be executed as soon as the local disk has
     /// it.
     pub(crate) fn can_commit_alone(&self, op: &[u8]) -> bool {
         let is_free = || {
             decode_op(&mut &op[..])
-                .is_ok_and(|op| !self.blocks_write(&op) && self.machine.routing_error(&op).is_none())
+                .is_ok_and(|op| !self.locks().blocks_write(&op) && self.machine.routing_error(&op).is_none())
         };
-        let is_alone = self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES)
-            && !self.misses_batch_end();
+        let is_alone =
+            self.raft.commits_alone(self.proposals.open_ops().len() + op.len() + ENTRY_OVERHEAD_BYTES)
+                && !self.proposals.misses_batch_end(&self.raft);
         let is_alone = is_alone
             || base::bug!(self.machine.bugs().one_phase_at_any_leader)
                 && self.raft.transferring_to().is_none();
         let may_be_rerouted =
-            self.is_split_proposed() || self.proposed_fence > self.machine.mapping().newest();
-        self.is_serving() && is_alone && !may_be_rerouted && (self.accepts_any_key() || is_free())
-    }
-
-    /// Whether no lock, fence or split can make this replica reject an operation.
-    pub(super) fn accepts_any_key(&self) -> bool {
-        self.txns.lock_free && !self.machine.checks_routing()
+            self.is_split_proposed() || self.proposals.fence > self.machine.mapping().newest();
+        self.is_serving() && is_alone && !may_be_rerouted && (self.locks().accepts_any_key() || is_free())
     }
 
     /// Proposes an operation for which `can_commit_alone` holds, and puts it in the node's next WAL write

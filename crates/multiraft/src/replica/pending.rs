@@ -22,7 +22,8 @@ const REPLAY_BYTES_MAX: usize = 1 << 20;
 impl MultiRaft {
     /// Whether this node leads a shard, and one of its operations in flight may change a key that was read.
     pub fn has_pending_change(&self, group: GroupId, is_read: IsRead<'_>) -> bool {
-        self.replica(group).is_some_and(|it| it.is_shard() && it.is_serving() && it.may_change(is_read))
+        self.replica(group)
+            .is_some_and(|it| it.is_shard() && it.is_serving() && it.proposals.may_change(&it.raft, is_read))
     }
 
     /// Proposes the open batch. Returns each of `keys` that the entries in flight may write, with the value
@@ -36,8 +37,9 @@ impl MultiRaft {
     ) -> Option<Vec<FetchedKey>> {
         self.preserve_order(io, group);
         let can_peek = self.can_peek(io.env, group);
-        let replica = local_leader(&mut self.replicas, &self.forwarders, group)
-            .filter(|it| can_peek && it.raft.accepts(HEADROOM_BYTES) && !it.misses_batch_end())?;
+        let replica = local_leader(&mut self.replicas, &self.forwarders, group).filter(|it| {
+            can_peek && it.raft.accepts(HEADROOM_BYTES) && !it.proposals.misses_batch_end(&it.raft)
+        })?;
         replica.propose(&mut self.shared.context(io));
         self.shared.dirty.push(group);
         let batch = |index| match &replica.raft.log().get(Index(index))?.payload {
@@ -59,15 +61,16 @@ impl MultiRaft {
     pub fn write_after_pending(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
         let cx = &mut self.shared.context(io);
         let replica = local_leader(&mut self.replicas, &self.forwarders, group);
-        let Some(replica) = replica.filter(|it| !it.blocks_write(op) && !cx.env.disk().is_full()) else {
+        let Some(replica) = replica.filter(|it| !it.locks().blocks_write(op) && !cx.env.disk().is_full())
+        else {
             return cx.complete(group, waiter, Outcome::Rejected(RequestError::Contention));
         };
         if cx.shared.needs_admission(cx.env)
-            && let Err(rejection) = replica.admit(cx, op)
+            && let Err(rejection) = replica.admission().admit(cx, op)
         {
             return cx.complete(group, waiter, Outcome::Rejected(rejection));
         }
-        replica.pending_reader = waiter;
+        replica.proposals.pending_reader = waiter;
         replica.write(cx, waiter, op);
         replica.propose(cx);
     }

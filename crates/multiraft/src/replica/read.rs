@@ -4,6 +4,7 @@
 
 use super::Replica;
 use super::entry_bounds::queries_revision;
+use super::grants::is_confirmed_by;
 use super::large_reads::lacks_memory;
 use super::long_operations::{answer_search, asks_pinned_fork, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
@@ -12,7 +13,6 @@ use crate::values::reads::{Reader, start_if_cold};
 use base::{GroupId, NodeId, UnixMillis};
 use bytes::Bytes;
 use command::{Scope, Spec};
-use env::Env;
 use env::api::LongWork;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::trace::record::Kind;
@@ -20,16 +20,11 @@ use raft::Round;
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
-use shard::state_machine::TIME_BOUND_AHEAD_MS;
 use shard::workspace::read_set::too_large;
 
 /// A read waits at most this many entries for an element that is moved from one blocked client to the next.
 /// After that, the read may see the element in transit.
 const DEFERRALS_MAX: u8 = 4;
-
-/// A read that is executed after this many of a batch's operations. Later commands of its connection may be
-/// in the same batch.
-pub(super) type PlacedRead = (usize, Read);
 
 /// A pending read.
 #[derive(Clone, Debug)]
@@ -45,7 +40,7 @@ pub(super) struct Read {
 
 impl Read {
     /// The node that forwarded the read, if any.
-    fn gateway(&self) -> Option<NodeId> {
+    pub(super) fn gateway(&self) -> Option<NodeId> {
         match self.waiter {
             Waiter::Forwarded { session, .. } => Some(session.node),
             _ => None,
@@ -81,25 +76,21 @@ impl Replica {
         cx: &mut Context,
         shows_time: impl FnOnce() -> bool,
     ) -> Option<UnixMillis> {
-        if self.must_apply_first() || self.lacks_time_for_reads(cx.env) {
+        if self.must_apply_first() || self.clock.lacks_time_for_reads(&self.machine, cx.env) {
             return None;
         }
-        if self.is_past_time_bound(cx.env)
-            && (self.machine.next_expiry().is_some_and(|first| first <= self.time(cx.env)) || shows_time())
+        if self.clock.is_past_time_bound(&self.machine, cx.env)
+            && (self.machine.next_expiry().is_some_and(|first| first <= self.clock.time(cx.env))
+                || shows_time())
         {
             self.propose_tick(cx);
             return None;
         }
-        let proposed = self.inflight.front().map_or(self.machine.time_bound(), |first| first.time);
-        let time = self.time(cx.env).min(self.machine.time_bound()).min(proposed).max(self.machine.time());
-        self.last_time = self.last_time.max(time);
+        let proposed = self.proposals.times().next().unwrap_or(self.machine.time_bound());
+        let time =
+            self.clock.time(cx.env).min(self.machine.time_bound()).min(proposed).max(self.machine.time());
+        self.clock.advance(time);
         Some(time)
-    }
-
-    /// Whether a key may have expired since the logged upper bound of the time.
-    #[inline]
-    pub(crate) fn is_past_time_bound(&self, env: &Env) -> bool {
-        self.machine.next_expiry().is_some() && self.time(env) > self.machine.time_bound()
     }
 
     /// Whether reads must wait until an entry is applied. A committed entry that isn't applied may be a
@@ -111,24 +102,21 @@ impl Replica {
 
     /// Proposes an entry that only carries the current time, unless one is pending.
     pub(super) fn propose_tick(&mut self, cx: &mut Context) {
-        if !self.has_pending_maintenance() {
-            self.batch_has_maintenance = true;
+        if !self.proposals.has_maintenance() {
+            self.proposals.mark_maintenance();
             self.write(cx, Waiter::None, &Op::Tick);
         }
-    }
-
-    /// Whether a new read would show a key that has long expired, if it ran at an entry's `time`. This
-    /// happens if the entry has been in flight for long, or was proposed while this node doubted its clock.
-    fn is_outdated(&self, env: &Env, time: UnixMillis) -> bool {
-        let now = self.time(env);
-        time.until(now) > TIME_BOUND_AHEAD_MS && self.machine.next_expiry().is_some_and(|first| first <= now)
     }
 
     /// Opens an entry with the present time, if a read would otherwise be placed behind an entry with an
     /// outdated time.
     fn renew_outdated_time(&mut self, cx: &mut Context) {
-        if self.batch.is_empty()
-            && self.inflight.back().is_some_and(|last| self.is_outdated(cx.env, last.time))
+        if !self.proposals.has_open_batch()
+            && self
+                .proposals
+                .times()
+                .next_back()
+                .is_some_and(|time| self.clock.is_outdated(&self.machine, cx.env, time))
         {
             base::mark!("read_renews_outdated_time");
             self.write(cx, Waiter::None, &Op::Tick);
@@ -147,7 +135,7 @@ impl Replica {
     ) {
         let mut read = Read { waiter, query, deferrals_left: DEFERRALS_MAX, round: None, confirmation };
         if !self.wait_queue.is_empty()
-            && let Some(reply) = self.answer_probe(&read.query)
+            && let Some(reply) = self.wakeups().answer_probe(&read.query)
         {
             // A deposed leader has missed elements, so the advice to queue needs a confirmation.
             if reply != ATTEMPT_REPLY {
@@ -158,7 +146,7 @@ impl Replica {
             }
             return;
         }
-        if let Some(error) = self.stop_error() {
+        if let Some(error) = self.values.stop_error(self.group, &self.raft) {
             return cx.complete(self.group, waiter, Outcome::Rejected(error));
         }
         self.requests += 1;
@@ -176,7 +164,7 @@ impl Replica {
 
     fn submit_read(&mut self, cx: &mut Context, mut read: Read, ordered: bool) {
         let races_pop = self.wait_queue.has_woken()
-            && decode_op(&mut &read.query[..]).is_ok_and(|query| self.races_with_pop(&query));
+            && decode_op(&mut &read.query[..]).is_ok_and(|query| self.wait_queue.races_with_pop(&query));
         // A read whose client can send more meanwhile must stay at this log position, or it would see that
         // client's later writes.
         if !races_pop || !is_client_suspended(cx, read.waiter) {
@@ -185,28 +173,33 @@ impl Replica {
         let comes_last = ordered || races_pop;
         // An earlier read of the same session that is still pending would see newer state than this read, and
         // may belong to the same client.
-        let earlier =
-            read.gateway().filter(|_| !comes_last).and_then(|gateway| self.last_placed_read(gateway));
+        let earlier = read
+            .gateway()
+            .filter(|_| !comes_last)
+            .and_then(|gateway| self.proposals.last_placed_read(gateway));
         let is_placed = (comes_last || earlier.is_some()) && !self.is_idle();
         if !self.is_serving() {
             cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
-        } else if self.lacks_time_for_reads(cx.env) {
+        } else if self.clock.lacks_time_for_reads(&self.machine, cx.env) {
             cx.complete(self.group, read.waiter, Outcome::Rejected(RequestError::UnknownTime));
-        } else if self.blocks_query(&read.query, is_placed) {
+        } else if self.locks().blocks_query(&read.query, is_placed) {
             self.handle_locked_read(cx, read);
         } else if let Some((entry, pos)) = earlier
             && !queries_revision(&read.query)
-            && !self.inflight.get(entry).is_some_and(|it| self.is_outdated(cx.env, it.time))
+            && !self
+                .proposals
+                .times()
+                .nth(entry)
+                .is_some_and(|time| self.clock.is_outdated(&self.machine, cx.env, time))
         {
             // Place this read right after the session's earlier read, not after everything since. Otherwise
             // the reads of a busy session would wait for each other forever.
             self.confirm_for(cx, &mut read);
-            let reads = self.inflight.get_mut(entry).map_or(&mut self.batch_reads, |entry| &mut entry.reads);
-            reads.insert(pos + 1, (reads[pos].0, read));
+            self.proposals.place_read_after((entry, pos), read);
         } else if is_placed {
             self.renew_outdated_time(cx);
             self.confirm_for(cx, &mut read);
-            self.place_read(read);
+            self.proposals.place_read(read, base::bug!(self.machine.bugs().read_overtakes_held_batch));
         } else {
             self.serve_read(cx, read);
         }
@@ -218,55 +211,31 @@ impl Replica {
             (Confirmation::Waived, _) => true,
             // The read must not overtake the held results of its session.
             (Confirmation::ByFollower(acknowledgement), Some(gateway)) => {
-                let last_round = self.sessions.get(&gateway).map(|session| session.last_round);
+                let last_round = self.sessions.last_round(gateway);
                 last_round.is_some_and(|round| cx.shared.confirmations.has_ended(self.group, round))
-                    && self.is_confirmed_by(gateway, Some(acknowledgement))
+                    && is_confirmed_by(&self.raft, gateway, Some(acknowledgement))
             }
             _ => false,
         };
         if is_confirmed {
             return;
         }
-        read.round = self.confirm(cx);
-        if let Some((round, session)) =
-            read.round.zip(read.gateway().and_then(|it| self.sessions.get_mut(&it)))
-        {
-            session.last_round = round;
+        read.round = cx.confirm(self.group, &mut self.raft);
+        if let Some((gateway, round)) = read.gateway().zip(read.round) {
+            self.sessions.record_round(gateway, round);
         }
         if read.round.is_some() && cx.env.tracer().is_on() {
             cx.env.trace_for(&read.waiter, self.group, Kind::Confirms, 0);
         }
     }
 
-    /// Places a read after all pending operations and before any later operations.
-    pub(super) fn place_read(&mut self, read: Read) {
-        if let Some(last) =
-            self.inflight.back_mut().filter(|_| base::bug!(self.machine.bugs().read_overtakes_held_batch))
-        {
-            return last.reads.push((last.waiters.len(), read));
-        }
-        if !self.batch.is_empty() {
-            self.record_placed_read(&read.query);
-            self.batch_reads.push((self.batch_waiters.len(), read));
-        } else if let Some(last) = self.inflight.back_mut() {
-            last.reads.push((last.waiters.len(), read));
-        }
-    }
-
-    /// The position of the last placed read forwarded by `gateway`: the index of its in-flight entry (the
-    /// open batch comes last), and its index among that entry's reads.
-    pub(crate) fn last_placed_read(&self, gateway: NodeId) -> Option<(usize, usize)> {
-        let proposed = self.inflight.iter().map(|entry| &entry.reads).enumerate();
-        proposed.chain([(self.inflight.len(), &self.batch_reads)]).rev().find_map(|(entry, reads)| {
-            Some((entry, reads.iter().rposition(|(_, read)| read.gateway() == Some(gateway))?))
-        })
-    }
-
     /// Parks a local read that has met a lock. A forwarded read returns to the head of its session instead.
     fn handle_locked_read(&mut self, cx: &mut Context, read: Read) {
         match read.waiter {
-            Waiter::Forwarded { session, id } => self.requeue_read(cx, session, id, read.query),
-            waiter => self.park(cx, waiter, Request::Read(read.query)),
+            Waiter::Forwarded { session, id } => {
+                self.sessions.requeue_read(cx, self.group, session, id, read.query)
+            }
+            waiter => self.txns.park(self.group, &self.machine, cx, waiter, Request::Read(read.query)),
         }
     }
 
@@ -277,18 +246,20 @@ impl Replica {
             _ => true,
         };
         // An earlier read of the same client may be waiting for a new time bound, and must not be overtaken.
-        let is_behind = !self.batch_reads.is_empty() || self.inflight.iter().any(|it| !it.reads.is_empty());
+        let is_behind = self.proposals.batches().any(|batch| !batch.reads.is_empty());
         let Some(time) = self.shard_time(cx, || is_behind || query_shows_time()) else {
             // An entry in the open batch or in flight raises the time's upper bound.
             if self.is_idle() {
                 self.write(cx, Waiter::None, &Op::Tick);
             }
             self.renew_outdated_time(cx);
-            if self.blocks_query(&read.query, true) {
+            if self.locks().blocks_query(&read.query, true) {
                 return self.handle_locked_read(cx, read);
             }
             self.confirm_for(cx, &mut read);
-            return self.place_read(read);
+            return self
+                .proposals
+                .place_read(read, base::bug!(self.machine.bugs().read_overtakes_held_batch));
         };
         self.confirm_for(cx, &mut read);
         execute_read(&mut self.machine, cx, self.group, read, time);

@@ -2,8 +2,10 @@
 //! module opens the window once the earlier proposals are applied, executes the shard's part of the read, and
 //! validates the window afterwards. The `twophase` participant keeps the locks.
 
+use super::Replica;
+use super::grants::is_confirmed_by;
 use super::large_parts::{input_of_part, refuse_read};
-use super::{Inflight, Replica};
+use super::participant::TxnState;
 use crate::confirmations::{HeldResult, lease_time};
 use crate::shared::Context;
 use crate::values::reads::{ReadPart, Reader, start_if_cold};
@@ -24,6 +26,19 @@ const WINDOW_EMBARGO: Duration = Duration::from_millis(300);
 /// Whether every node can validate the windows of cross-shard reads.
 pub fn can_validate_windows(env: &Env) -> bool {
     env.supports(Feature::ClocklessReads) || env.peers().is_empty()
+}
+
+impl TxnState {
+    /// Returns true if leadership may be transferred, because no cross-shard read relies on this leader's
+    /// leased window. Otherwise stops such windows from opening until the next attempt.
+    pub(crate) fn close_read_windows(&mut self, now: Time) -> bool {
+        let open = self.participant.windows_until().is_some_and(|until| until > now);
+        if open {
+            base::mark!("leadership_waits_for_a_window");
+            self.embargo_until = now + WINDOW_EMBARGO;
+        }
+        !open
+    }
 }
 
 impl Replica {
@@ -51,9 +66,9 @@ impl Replica {
         }
         self.machine.set_clock(cx.env.wall());
         cx.shared.wake_if_indexed(self.group, &self.machine);
-        let expires = self.first_expiry_of_part(cx.env, query, time, part.window);
+        let expires = self.clock.first_expiry_of_part(&self.machine, cx.env, query, time, part.window);
         if is_leased {
-            part.hold = expires.map_or(part.window, |at| part.window.min(self.time_until(cx.env, at)));
+            part.hold = expires.map_or(part.window, |at| part.window.min(self.clock.time_until(cx.env, at)));
         }
         part.token = cx.env.rng().next_u64();
         self.txns.participant.record_result(read, part.token, expires);
@@ -94,11 +109,11 @@ impl Replica {
         expires: Option<UnixMillis>,
         acknowledgement: Option<Acknowledgement>,
     ) {
-        if expires.is_some_and(|at| at <= self.last_time.max(self.machine.time())) || !self.is_serving() {
+        if expires.is_some_and(|at| at <= self.clock.latest(&self.machine)) || !self.is_serving() {
             return cx.send_validation(self.group, to, read, false);
         }
-        let is_confirmed = self.is_confirmed_by(read.session.node, acknowledgement);
-        match (!is_confirmed).then(|| self.confirm(cx)).flatten() {
+        let is_confirmed = is_confirmed_by(&self.raft, read.session.node, acknowledgement);
+        match (!is_confirmed).then(|| cx.confirm(self.group, &mut self.raft)).flatten() {
             Some(round) => {
                 cx.shared.confirmations.hold(cx.env, self.group, round, HeldResult::Validation(to, read))
             }
@@ -108,11 +123,7 @@ impl Replica {
 
     /// Notifies the participant once everything proposed so far has been applied.
     pub(super) fn barrier(&mut self, cx: &mut Context, token: u64) {
-        if !self.batch.is_empty() {
-            self.txns.barriers.push(token);
-        } else if let Some(Inflight { barriers, .. }) = self.inflight.back_mut() {
-            barriers.push(token);
-        } else {
+        if !self.proposals.add_barrier(token) {
             self.handle_barrier_passed(cx, token);
         }
     }
@@ -124,18 +135,7 @@ impl Replica {
             self.raft.lease_until().filter(is_trusted).filter(|_| now >= self.txns.embargo_until);
         let window =
             lease_until.map(Window::Leased).or(can_validate_windows(cx.env).then_some(Window::Validated));
-        let window = window.filter(|_| self.is_serving() && !self.is_quiet_for_split(now));
+        let window = window.filter(|_| self.is_serving() && !self.split.is_quiet(&self.machine, now));
         self.step_participant(cx, Input::BarrierPassed { token, window });
-    }
-
-    /// Returns true if leadership may be transferred, because no cross-shard read relies on this leader's
-    /// leased window. Otherwise stops such windows from opening until the next attempt.
-    pub(crate) fn close_read_windows(&mut self, now: Time) -> bool {
-        let open = self.txns.participant.windows_until().is_some_and(|until| until > now);
-        if open {
-            base::mark!("leadership_waits_for_a_window");
-            self.txns.embargo_until = now + WINDOW_EMBARGO;
-        }
-        !open
     }
 }

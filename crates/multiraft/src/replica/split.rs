@@ -10,7 +10,9 @@ use catalog::view::CatalogView;
 use env::Env;
 use env::events::NodeEvent;
 use env::request::Waiter;
+use raft::Raft;
 use routing::{SlotMap, SlotRange};
+use shard::StateMachine;
 use shard::op::{Op, Split};
 
 /// A replica's state for splits.
@@ -34,6 +36,29 @@ impl SplitState {
     pub(super) fn lose_leadership(&mut self) {
         (self.quiet_until, self.proposed) = (Time::ZERO, Index::ZERO);
     }
+
+    /// Whether a split that this leader has proposed isn't applied yet.
+    #[inline]
+    pub(crate) fn is_proposed(&self, machine: &StateMachine) -> bool {
+        machine.applied() < self.proposed
+    }
+
+    /// Whether a split keeps transactions and read windows from beginning.
+    #[inline]
+    pub(super) fn is_quiet(&self, machine: &StateMachine, now: Time) -> bool {
+        now < self.quiet_until || self.is_proposed(machine)
+    }
+
+    /// Whether `entry` is a split that must reach the local disk before it is applied. Otherwise a torn write
+    /// could keep the new replica, and lose the entry from which it gets its state.
+    #[inline]
+    pub(super) fn must_await_disk(&mut self, raft: &Raft, machine: &StateMachine, entry: &Entry) -> bool {
+        if base::bug!(machine.bugs().split_skips_disk) {
+            return false;
+        }
+        self.awaits_disk = entry.index > raft.durable_index() && Split::of_entry(entry).is_some();
+        self.awaits_disk
+    }
 }
 
 impl Replica {
@@ -43,29 +68,9 @@ impl Replica {
             && self.raft.accepts(0)
             && !self.raft.is_changing_members()
             && !(self.is_split_proposed() || self.split.is_log_needed)
-            && !(self.is_inherited() || self.has_snapshot_lease(env.now()) || env.disk().lacks_space())
-    }
-
-    /// Whether this replica's state exists on this node's disk only as its parent's snapshot and log.
-    pub fn is_inherited(&self) -> bool {
-        self.snapshot().is_inherited()
-    }
-
-    /// The child that this shard has split off last.
-    pub(crate) fn last_child(&self) -> Option<GroupId> {
-        self.machine.ownership()?.last_child
-    }
-
-    /// Whether a split that this leader has proposed isn't applied yet.
-    #[inline]
-    pub fn is_split_proposed(&self) -> bool {
-        self.machine.applied() < self.split.proposed
-    }
-
-    /// Whether a split keeps transactions and read windows from beginning.
-    #[inline]
-    pub(super) fn is_quiet_for_split(&self, now: Time) -> bool {
-        now < self.split.quiet_until || self.is_split_proposed()
+            && !(self.snapshot().is_inherited()
+                || self.has_snapshot_lease(env.now())
+                || env.disk().lacks_space())
     }
 
     /// Proposes the split if all entries are applied and no transaction or cross-shard read holds a lock.
@@ -85,7 +90,7 @@ impl Replica {
             self.split.quiet_until = until;
             return false;
         }
-        if self.time_jump_ms(cx.env, self.time(cx.env)).is_some() {
+        if self.time_jump_ms(cx.env, self.clock.time(cx.env)).is_some() {
             // Log a jump of the time first. A jump is recorded at the end of its entry, too late for the new
             // shard.
             self.write(cx, Waiter::None, &Op::Tick);
@@ -100,32 +105,6 @@ impl Replica {
             (self.split.proposed, self.split.quiet_until) = (self.raft.last_index(), Time::ZERO);
         }
         self.is_split_proposed()
-    }
-
-    /// Estimates how many of this replica's `bytes` belong to other shards, by their share of the slots.
-    /// `None` unless the replica has yet to apply a split that the catalog has finished.
-    #[inline]
-    pub(crate) fn part_to_split_off(&self, view: &CatalogView, bytes: u64) -> Option<u64> {
-        if !view.slots.has_splits() {
-            return None;
-        }
-        // The local group's id follows the ids of the initial shards.
-        let initial = || SlotMap::even_range(self.group, view.local_group.0 - 1);
-        let held = self.machine.ownership().map(|own| own.slots).or_else(initial)?;
-        let is_behind = view.slots.group_of(held.last) != self.group;
-        let kept = is_behind.then(|| view.slots.ranges_of(self.group).next())??;
-        Some(bytes / u64::from(held.count()) * u64::from(held.count().saturating_sub(kept.count())))
-    }
-
-    /// Whether `entry` is a split that must reach the local disk before it is applied. Otherwise a torn write
-    /// could keep the new replica, and lose the entry from which it gets its state.
-    #[inline]
-    pub(super) fn split_awaits_disk(&mut self, entry: &Entry) -> bool {
-        if base::bug!(self.machine.bugs().split_skips_disk) {
-            return false;
-        }
-        self.split.awaits_disk = entry.index > self.raft.durable_index() && Split::of_entry(entry).is_some();
-        self.split.awaits_disk
     }
 
     /// Applies a split that has waited for the disk, if the split is on the disk now.
@@ -144,7 +123,7 @@ impl Replica {
         let Some(half) = self.machine.take_half() else { return };
         base::mark!("shard_split");
         (self.split.is_log_needed, self.split.urgent_until) = (true, Time::ZERO);
-        self.request_snapshot();
+        self.snapshots.request();
         if self.raft.is_leader() {
             cx.env.record_event(NodeEvent::Split(self.group));
             // The followers must have their halves when the new shard's first entry arrives.
@@ -153,4 +132,30 @@ impl Replica {
         let origin = storage::SnapshotId { index: entry.index, term: entry.term };
         cx.shared.children.push(Detached { parent: self.group, origin, half });
     }
+
+    /// Whether a split that this leader has proposed isn't applied yet.
+    #[inline]
+    pub fn is_split_proposed(&self) -> bool {
+        self.split.is_proposed(&self.machine)
+    }
+}
+
+/// Estimates how many of this replica's `bytes` belong to other shards, by their share of the slots.
+/// `None` unless the replica has yet to apply a split that the catalog has finished.
+#[inline]
+pub(crate) fn part_to_split_off(
+    group: GroupId,
+    machine: &StateMachine,
+    view: &CatalogView,
+    bytes: u64,
+) -> Option<u64> {
+    if !view.slots.has_splits() {
+        return None;
+    }
+    // The local group's id follows the ids of the initial shards.
+    let initial = || SlotMap::even_range(group, view.local_group.0 - 1);
+    let held = machine.ownership().map(|own| own.slots).or_else(initial)?;
+    let is_behind = view.slots.group_of(held.last) != group;
+    let kept = is_behind.then(|| view.slots.ranges_of(group).next())??;
+    Some(bytes / u64::from(held.count()) * u64::from(held.count().saturating_sub(kept.count())))
 }

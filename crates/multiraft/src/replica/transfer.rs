@@ -1,119 +1,131 @@
 //! Voluntary transfers of leadership, and the choice of a successor.
 
 use super::Replica;
-use super::index_probes::probes_indexes;
+use super::index_probes::{IndexProbes, probes_indexes};
+use super::membership::Members;
 use crate::shared::Context;
 use base::log::ConfigStep;
 use base::{ConfigChange, Duration, NodeId, ReplicaId, Time};
 use env::Env;
+use shard::StateMachine;
 
 /// The delay before another leadership transfer after a failed transfer. Writes are blocked during a
 /// transfer.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(3);
 
-impl Replica {
-    /// Returns the steps of `change` that this leader should propose now, if any. If the leader removed its
+/// A handle that decides whether a leader hands over, and to whom. It changes only the probes of indexes.
+pub(super) struct Succession<'a> {
+    pub(super) members: Members<'a>,
+    pub(super) machine: &'a StateMachine,
+    pub(super) index_probes: &'a mut IndexProbes,
+    is_serving: bool,
+    transfer_at: Time,
+}
+
+/// A leader's next step towards a change of the membership.
+pub(super) enum Handover {
+    /// The leader proposes these steps itself.
+    Propose(ConfigChange),
+    /// The leader leaves the change to this successor.
+    TransferTo(ReplicaId),
+    /// The possible successors have yet to say which indexes they have.
+    Wait,
+}
+
+impl Succession<'_> {
+    /// Decides which steps of `change` this leader should propose now, if any. If the leader removed its
     /// own vote, the group would be without a leader for an election timeout. So the leader hands over and
     /// leaves that step to its successor, unless a transfer fails.
-    pub(super) fn hand_over_before(
-        &mut self,
-        cx: &mut Context,
-        mut change: ConfigChange,
-    ) -> Option<ConfigChange> {
+    pub(super) fn hand_over_before(&mut self, env: &mut Env, mut change: ConfigChange) -> Handover {
         let stays = |voter: &ReplicaId| !change.steps.iter().any(|step| demotes(step, *voter));
-        if stays(&self.id()) || !self.may_transfer(cx.env) {
-            return Some(change);
+        if stays(&self.members.raft.id()) || !self.may_transfer(env) {
+            return Handover::Propose(change);
         }
-        let mut staying = Vec::from_iter(self.raft.membership().voters.iter().copied().filter(stays));
+        let mut staying = Vec::from_iter(self.members.raft.membership().voters.iter().copied().filter(stays));
         if staying.is_empty() {
             // The successor must become a voter first.
-            change.steps.retain(|step| !demotes(step, self.id()));
-            return Some(change);
+            change.steps.retain(|step| !demotes(step, self.members.raft.id()));
+            return Handover::Propose(change);
         }
-        staying.retain(|voter| self.is_eligible(cx.env, *voter));
+        staying.retain(|voter| self.members.is_eligible(env, *voter));
         if staying.is_empty() {
-            return Some(change);
+            return Handover::Propose(change);
         }
-        let successors = self.with_most_indexes(cx.env, staying);
-        self.transfer_to(cx, successors.into_iter().min_by_key(|it| cx.env.is_slow(it.node))?);
-        None
+        let successors = self.with_most_indexes(env, staying);
+        successors
+            .into_iter()
+            .min_by_key(|it| env.is_slow(it.node))
+            .map_or(Handover::Wait, Handover::TransferTo)
     }
 
-    /// Transfers leadership to the preferred replica if that is ready. During a partial partition, transfers
-    /// to a better connected replica instead. A slow node transfers to any replica that isn't slow.
-    pub(crate) fn tick_leadership(
+    /// The preferred replica, if that is ready to lead. During a partial partition, a better connected replica
+    /// instead. A slow node chooses any replica that isn't slow.
+    fn better_leader(
         &mut self,
-        cx: &mut Context,
+        env: &mut Env,
         preferred: Option<ReplicaId>,
         uptime_min: Duration,
-    ) {
-        if !self.may_transfer(cx.env) {
-            return;
+    ) -> Option<ReplicaId> {
+        if !self.may_transfer(env) {
+            return None;
         }
-        if cx.env.is_slow(cx.env.me()) || !cx.env.partitioned().is_empty() {
-            let voters = self.raft.membership().voters.iter().copied();
+        if env.is_slow(env.me()) || !env.partitioned().is_empty() {
+            let voters = self.members.raft.membership().voters.iter().copied();
             let eligible = voters
-                .filter(|voter| cx.env.is_better_connected(voter.node))
-                .filter(|voter| !cx.env.is_slow(voter.node) || !cx.env.partitioned().is_empty())
-                .filter(|voter| self.is_eligible(cx.env, *voter))
+                .filter(|voter| env.is_better_connected(voter.node))
+                .filter(|voter| !env.is_slow(voter.node) || !env.partitioned().is_empty())
+                .filter(|voter| self.members.is_eligible(env, *voter))
                 .collect();
             // Without a partition, transfer only to a node with the indexes: slow searches are better than
             // none.
-            if let Some(&successor) = self.with_most_indexes(cx.env, eligible).first()
-                && (!cx.env.partitioned().is_empty() || self.has_own_indexes(cx.env, successor) == Some(true))
+            if let Some(&successor) = self.with_most_indexes(env, eligible).first()
+                && (!env.partitioned().is_empty() || self.has_own_indexes(env, successor) == Some(true))
             {
                 base::mark!("leader_yields_to_better_connected_peer");
-                self.transfer_to(cx, successor);
+                return Some(successor);
             }
-            return;
+            return None;
         }
-        let Some(preferred) = preferred else { return };
-        let link = cx.env.peers().get(&preferred.node);
+        let preferred = preferred?;
+        let link = env.peers().get(&preferred.node);
         let steady = link.is_some_and(|peer| {
             peer.is_up()
                 && peer.can_lead()
-                && !cx.env.is_slow(preferred.node)
-                && cx.env.now().since(peer.up_since()) > uptime_min
-                && cx.env.now().since(peer.last_activity()) < cx.env.config().heartbeat_interval * 3
+                && !env.is_slow(preferred.node)
+                && env.now().since(peer.up_since()) > uptime_min
+                && env.now().since(peer.last_activity()) < env.config().heartbeat_interval * 3
         });
-        let steady = steady || base::bug!(cx.env.config().bugs.primary_ignores_health);
-        if preferred == self.raft.id() || !steady || !self.raft.membership().voters.contains(&preferred) {
-            return;
-        }
-        if self.has_caught_up(cx.env, preferred)
-            && cx.env.is_better_connected(preferred.node)
-            && self.has_own_indexes(cx.env, preferred) == Some(true)
+        let steady = steady || base::bug!(env.config().bugs.primary_ignores_health);
+        if preferred == self.members.raft.id()
+            || !steady
+            || !self.members.raft.membership().voters.contains(&preferred)
         {
-            self.transfer_to(cx, preferred);
+            return None;
         }
+        let is_ready = self.members.has_caught_up(env, preferred)
+            && env.is_better_connected(preferred.node)
+            && self.has_own_indexes(env, preferred) == Some(true);
+        is_ready.then_some(preferred)
     }
 
-    /// Transfers leadership to a voter that has the indexes which this replica is rebuilding. An election
-    /// doesn't consider indexes.
-    pub(crate) fn yield_while_rebuilding(&mut self, cx: &mut Context, rebuilding: &[u64]) {
-        if rebuilding.is_empty() || !self.may_transfer(cx.env) || !probes_indexes(cx.env) {
-            return;
+    /// A voter that has the indexes which this replica is rebuilding. An election doesn't consider indexes.
+    fn leader_with_indexes(&mut self, env: &mut Env, rebuilding: &[u64]) -> Option<ReplicaId> {
+        if rebuilding.is_empty() || !self.may_transfer(env) || !probes_indexes(env) {
+            return None;
         }
         let ids = Vec::from_iter(self.machine.indexes().complete().chain(rebuilding.iter().copied()));
-        let mut voters = Vec::from_iter(self.raft.membership().voters.iter().copied());
-        voters.sort_by_key(|voter| cx.env.is_slow(voter.node));
-        let successor = voters.into_iter().find(|voter| {
-            self.is_eligible(cx.env, *voter)
-                && cx.env.is_better_connected(voter.node)
-                && self.has_indexes(cx.env, *voter, &ids) == Some(true)
-        });
-        successor.into_iter().for_each(|successor| self.transfer_to(cx, successor));
+        let mut voters = Vec::from_iter(self.members.raft.membership().voters.iter().copied());
+        voters.sort_by_key(|voter| env.is_slow(voter.node));
+        voters.into_iter().find(|voter| {
+            self.members.is_eligible(env, *voter)
+                && env.is_better_connected(voter.node)
+                && self.has_indexes(env, *voter, &ids) == Some(true)
+        })
     }
 
     fn may_transfer(&self, env: &Env) -> bool {
         let backs_off = env.now().since(self.transfer_at) < TRANSFER_BACKOFF && self.transfer_at > Time::ZERO;
-        self.is_serving() && !backs_off && self.raft.transferring_to().is_none()
-    }
-
-    fn is_eligible(&self, env: &Env, voter: ReplicaId) -> bool {
-        voter != self.id()
-            && env.peers().get(&voter.node).is_some_and(|peer| peer.can_lead())
-            && self.has_caught_up(env, voter)
+        self.is_serving && !backs_off && self.members.raft.transferring_to().is_none()
     }
 
     /// The `voters` that have this replica's indexes, or all `voters` if none has them. The result is empty
@@ -129,8 +141,63 @@ impl Replica {
             .collect()
     }
 
-    fn transfer_to(&mut self, cx: &mut Context, successor: ReplicaId) {
-        if self.close_read_windows(cx.env.now()) && self.begin_transfer(cx, successor) {
+    /// Whether a change must wait because it would replace working voters by voters that are still building
+    /// search indexes. A change that adds redundancy never waits.
+    pub(super) fn waits_for_indexes(&mut self, env: &mut Env, change: &ConfigChange) -> bool {
+        let before = self.members.raft.membership().voters.clone();
+        let mut after = Vec::from_iter(before.iter().copied());
+        for step in &change.steps {
+            match *step {
+                ConfigStep::Update(_) => {}
+                ConfigStep::AddVoter(new) => after.push(new),
+                ConfigStep::AddLearner(old) | ConfigStep::Remove(old) => after.retain(|it| *it != old),
+            }
+        }
+        let is_up =
+            |it: &ReplicaId| *it == self.members.raft.id() || self.members.has_recent_contact(env, *it);
+        if after.len() > before.len()
+            || before.iter().all(|it| after.contains(it))
+            || !before.iter().all(is_up)
+        {
+            return false;
+        }
+        // If this replica leaves, any of the others may be elected.
+        let leaves = !after.contains(&self.members.raft.id());
+        after.retain(|it| (leaves || !before.contains(it)) && self.members.has_caught_up(env, *it));
+        after.into_iter().filter(|it| self.has_own_indexes(env, *it) != Some(true)).count() > 0
+    }
+}
+
+impl Replica {
+    pub(super) fn succession(&mut self) -> Succession<'_> {
+        Succession {
+            is_serving: self.is_serving(),
+            members: Members { group: self.group, raft: &self.raft },
+            machine: &self.machine,
+            index_probes: &mut self.index_probes,
+            transfer_at: self.transfer_at,
+        }
+    }
+
+    /// Transfers leadership if another voter would lead better, or has the indexes that this replica is
+    /// `rebuilding`.
+    pub(crate) fn tick_leadership(
+        &mut self,
+        cx: &mut Context,
+        preferred: Option<ReplicaId>,
+        uptime_min: Duration,
+        rebuilding: &[u64],
+    ) {
+        if let Some(successor) = self.succession().better_leader(cx.env, preferred, uptime_min) {
+            self.transfer_to(cx, successor);
+        }
+        if let Some(successor) = self.succession().leader_with_indexes(cx.env, rebuilding) {
+            self.transfer_to(cx, successor);
+        }
+    }
+
+    pub(super) fn transfer_to(&mut self, cx: &mut Context, successor: ReplicaId) {
+        if self.txns.close_read_windows(cx.env.now()) && self.begin_transfer(cx, successor) {
             self.transfer_at = cx.env.now();
         }
     }
@@ -154,17 +221,18 @@ impl Replica {
             return true;
         }
         let voters = self.raft.membership().voters.iter().copied();
-        let eligible = Vec::from_iter(voters.filter(|voter| self.is_eligible(cx.env, *voter)));
+        let eligible = Vec::from_iter(voters.filter(|voter| self.members().is_eligible(cx.env, *voter)));
         let has_any = !eligible.is_empty();
-        let successor = self.with_most_indexes(cx.env, eligible).into_iter().max_by_key(|replica| {
-            (
-                !cx.env.is_slow(replica.node),
-                Some(replica.node) == favored,
-                self.raft.progress_of(*replica).map(|progress| progress.matched()),
-            )
-        });
+        let successor =
+            self.succession().with_most_indexes(cx.env, eligible).into_iter().max_by_key(|replica| {
+                (
+                    !cx.env.is_slow(replica.node),
+                    Some(replica.node) == favored,
+                    self.raft.progress_of(*replica).map(|progress| progress.matched()),
+                )
+            });
         match successor {
-            Some(_) if !self.close_read_windows(cx.env.now()) => true,
+            Some(_) if !self.txns.close_read_windows(cx.env.now()) => true,
             Some(successor) => self.begin_transfer(cx, successor),
             None => has_any,
         }

@@ -1,10 +1,12 @@
 //! Validates a read set at the leader before it is proposed, for a one-phase commit.
 
 use super::Replica;
-use base::{DatabaseId, Payload};
+use super::proposals::Proposals;
+use base::DatabaseId;
 use env::Env;
+use raft::Raft;
 use shard::lock_set::visit_locks;
-use shard::op::{BatchReader, Op, Transaction, Watched};
+use shard::op::{Op, Transaction, Watched};
 use twophase::Mode;
 
 /// Tells whether a transaction has read a key.
@@ -14,39 +16,32 @@ impl Replica {
     /// Whether the watched keys of `part` would be found unchanged if `part` were proposed now. False unless
     /// this replica commits alone.
     pub(crate) fn is_current(&mut self, env: &Env, part: &Transaction<'_>, is_read: IsRead<'_>) -> bool {
-        if !self.is_serving() || !self.raft.commits_alone(0) || self.is_applying() || self.may_change(is_read)
+        if !self.is_serving()
+            || !self.raft.commits_alone(0)
+            || self.is_applying()
+            || self.proposals.may_change(&self.raft, is_read)
         {
             return false;
         }
-        if !self.accepts_any_key() {
+        if !self.locks().accepts_any_key() {
             let op = Op::Transaction(part.clone());
-            if self.blocks_write(&op) || self.machine.routing_error(&op).is_some() {
+            if self.locks().blocks_write(&op) || self.machine.routing_error(&op).is_some() {
                 return false;
             }
         }
-        let time = self.time(env).max(self.machine.time());
+        let time = self.clock.time(env).max(self.machine.time());
         let Some(keyspace) = self.machine.keyspace_mut() else { return false };
         part.deadline.is_none_or(|deadline| time < deadline)
             && part.watched.iter().all(|Watched { database, key, version }| {
                 keyspace.version(*database, key, time).is_unchanged_since(*version)
             })
     }
+}
 
+impl Proposals {
     /// Whether an operation that isn't applied yet may change a key that was read.
-    pub(super) fn may_change(&self, is_read: IsRead<'_>) -> bool {
-        let has_change = |mut batch: BatchReader<'_>| loop {
-            match batch.next() {
-                Ok(Some((_, op))) if !changes(&op, is_read) => {}
-                Ok(None) => break false,
-                Ok(Some(_)) | Err(_) => break true,
-            }
-        };
-        let is_changing = |index| match self.raft.log().get(index).map(|entry| &entry.payload) {
-            Some(Payload::Command(batch)) => BatchReader::new(batch).map_or(true, has_change),
-            _ => true,
-        };
-        self.inflight.iter().any(|proposed| is_changing(proposed.index))
-            || self.batch.reader().is_some_and(has_change)
+    pub(super) fn may_change(&self, raft: &Raft, is_read: IsRead<'_>) -> bool {
+        self.any_op(raft, |op| changes(op, is_read))
     }
 }
 

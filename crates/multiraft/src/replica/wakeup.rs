@@ -3,6 +3,8 @@
 //! keys.
 
 use super::Replica;
+use super::proposals::Proposals;
+use super::wait_queue::WaitQueue;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::database::{Database, Kind};
@@ -13,6 +15,7 @@ use command::spec::Group;
 use env::Io;
 use env::wire::PeerMessage;
 use env::wire::wait::WaitMessage;
+use shard::StateMachine;
 use shard::lock_set::DatabaseKey;
 use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{BatchReader, Invocation, Op, WriteSet, decode_op};
@@ -49,16 +52,25 @@ impl Executed {
     }
 }
 
-impl Replica {
+/// A handle that registers and wakes the blocked commands of one group.
+pub(crate) struct Wakeups<'a> {
+    wait_queue: &'a mut WaitQueue,
+    /// Mutable only because the view of a database is.
+    machine: &'a mut StateMachine,
+    proposals: &'a Proposals,
+    is_serving: bool,
+}
+
+impl Wakeups<'_> {
     /// Registers a blocked command, or repeats its registration.
-    fn register_waiter(&mut self, cx: &mut Context, token: WaitToken, request: WaitRequest, demand: Demand) {
-        if !self.is_serving() {
+    fn register(&mut self, cx: &mut Context, token: WaitToken, request: WaitRequest, demand: Demand) {
+        if !self.is_serving {
             return;
         }
         // Data may have arrived between the command's first attempt and this registration.
         let is_ready_reader = !request.exclusive
             && request.keys.iter().any(|((database, key), condition)| {
-                view(&mut self.machine, *database).is_some_and(|db| condition.is_met(&db, key))
+                view(self.machine, *database).is_some_and(|db| condition.is_met(&db, key))
             });
         let Some(keys) = self.wait_queue.register(token, request, demand, cx.env.now()) else { return };
         if is_ready_reader {
@@ -68,7 +80,7 @@ impl Replica {
     }
 
     /// Removes blocked commands, and wakes the next consumers for the elements that they had claimed.
-    fn release_waiters(&mut self, cx: &mut Context, tokens: impl IntoIterator<Item = WaitToken>) {
+    fn release(&mut self, cx: &mut Context, tokens: impl IntoIterator<Item = WaitToken>) {
         let mut keys = BTreeSet::new();
         for token in tokens {
             if base::bug!(self.machine.bugs().claims_leak) {
@@ -81,27 +93,27 @@ impl Replica {
 
     /// Renews a session's registrations. If they differ from the gateway's `digest`, a message was lost: the
     /// registrations are dropped, and the result is false.
-    fn renew_waiters(&mut self, cx: &mut Context, session: SessionId, digest: WaitDigest) -> bool {
-        if !self.is_serving() || self.wait_queue.renew(session, digest, cx.env.now()) {
+    fn renew(&mut self, cx: &mut Context, session: SessionId, digest: WaitDigest) -> bool {
+        if !self.is_serving || self.wait_queue.renew(session, digest, cx.env.now()) {
             return true;
         }
         base::mark!("wait_digests_differ");
-        self.release_waiters(cx, self.wait_queue.of_session(session));
+        self.release(cx, self.wait_queue.of_session(session));
         false
     }
 
     /// Removes the blocked commands of a node whose link broke. That node will register them again.
-    pub(crate) fn release_waiters_of(&mut self, cx: &mut Context, node: NodeId) {
-        self.release_waiters(cx, self.wait_queue.of_node(node));
+    pub(crate) fn release_node(&mut self, cx: &mut Context, node: NodeId) {
+        self.release(cx, self.wait_queue.of_node(node));
     }
 
     /// Removes expired registrations, and resends wake-ups that may have been lost.
-    pub(crate) fn tick_wait_queue(&mut self, cx: &mut Context) {
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
         if self.wait_queue.is_empty() {
             return;
         }
         let expired = self.wait_queue.expired(cx.env.now());
-        self.release_waiters(cx, expired);
+        self.release(cx, expired);
         for token in self.wait_queue.stale_wakeups(cx.env.now()) {
             send_wakeup(cx, token);
             self.wake_successors(cx, token);
@@ -137,9 +149,8 @@ impl Replica {
             Group::SortedSet => Kind::SortedSet,
             _ => Kind::Stream,
         };
-        let in_flight = self.inflight.iter().map(|entry| entry.waiters.len()).sum::<usize>();
-        let spare = BACKLOG_MIN + (in_flight + self.batch_waiters.len()) as u64;
-        let db = view(&mut self.machine, database)?;
+        let spare = BACKLOG_MIN + self.proposals.batches().map(|it| it.waiters.len() as u64).sum::<u64>();
+        let db = view(self.machine, database)?;
         let awaited = Vec::from_iter(awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args)));
         let is_contended = awaited.iter().any(|(key, condition)| {
             self.wait_queue.is_contended((database, key), condition, spare, || available(&db, key, condition))
@@ -156,37 +167,8 @@ impl Replica {
     pub(super) fn answer_probe(&mut self, mut query: &[u8]) -> Option<&'static [u8]> {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
         invocation.spec.is_write().then(|| {
-            self.is_serving().then(|| self.queueing_reply(&invocation)).flatten().unwrap_or(ATTEMPT_REPLY)
+            self.is_serving.then(|| self.queueing_reply(&invocation)).flatten().unwrap_or(ATTEMPT_REPLY)
         })
-    }
-
-    /// Whether a key matters to a blocked command that is registered here.
-    pub fn has_waiters_on(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.wait_queue.has_waiters_on(database, key)
-    }
-
-    /// Whether a woken consumer goes before this read. The result is also stored in `must_yield`.
-    #[inline]
-    pub(crate) fn yields_to_waiter(&self, invocation: &Invocation<'_>, must_yield: &mut bool) -> bool {
-        *must_yield = self.wait_queue.has_woken() && self.reads_woken_key(invocation);
-        *must_yield
-    }
-
-    /// Whether a query would see an element that a woken consumer is about to pop. In Redis no client can, so
-    /// the query is ordered after the pop.
-    pub(crate) fn races_with_pop(&self, query: &Op<'_>) -> bool {
-        match query {
-            Op::Command(invocation) => self.reads_woken_key(invocation),
-            // The popped element may be moved to a watched key.
-            Op::Transaction(transaction) => self.wait_queue.has_woken() && !transaction.watched.is_empty(),
-            _ => false,
-        }
-    }
-
-    fn reads_woken_key(&self, invocation: &Invocation<'_>) -> bool {
-        let mut is_woken = false;
-        visit_keys(invocation, |database, key| is_woken |= self.wait_queue.has_woken_on(database, key));
-        is_woken
     }
 
     /// Completes the attempts in an applied batch, and wakes the waiters of the keys that the batch has
@@ -222,7 +204,7 @@ impl Replica {
         }
         changed.extend(databases.into_iter().flat_map(|database| self.wait_queue.keys_in(database)));
         for key in changed {
-            let Some(db) = view(&mut self.machine, key.0) else { return };
+            let Some(db) = view(self.machine, key.0) else { return };
             for token in self.wait_queue.record_change(&key, |condition| condition.is_met(&db, &key.1)) {
                 send_wakeup(cx, token);
             }
@@ -233,12 +215,56 @@ impl Replica {
 
     fn wake_consumers(&mut self, cx: &mut Context, keys: impl IntoIterator<Item = DatabaseKey>) {
         for key in self.wait_queue.poll_swap_pause(cx.env.now()).into_iter().chain(keys) {
-            let Some(db) = view(&mut self.machine, key.0) else { return };
+            let Some(db) = view(self.machine, key.0) else { return };
             let elements = |condition: &WaitCondition| available(&db, &key.1, condition);
             for token in self.wait_queue.wake_consumers(&key, elements, cx.env.now()) {
                 send_wakeup(cx, token);
             }
         }
+    }
+}
+
+impl WaitQueue {
+    /// Whether a woken consumer goes before this read. The result is also stored in `must_yield`.
+    #[inline]
+    pub(crate) fn yields_to_waiter(&self, invocation: &Invocation<'_>, must_yield: &mut bool) -> bool {
+        *must_yield = self.has_woken() && self.reads_woken_key(invocation);
+        *must_yield
+    }
+
+    /// Whether a query would see an element that a woken consumer is about to pop. In Redis no client can, so
+    /// the query is ordered after the pop.
+    pub(crate) fn races_with_pop(&self, query: &Op<'_>) -> bool {
+        match query {
+            Op::Command(invocation) => self.reads_woken_key(invocation),
+            // The popped element may be moved to a watched key.
+            Op::Transaction(transaction) => self.has_woken() && !transaction.watched.is_empty(),
+            _ => false,
+        }
+    }
+
+    fn reads_woken_key(&self, invocation: &Invocation<'_>) -> bool {
+        let mut is_woken = false;
+        visit_keys(invocation, |database, key| is_woken |= self.has_woken_on(database, key));
+        is_woken
+    }
+}
+
+impl Replica {
+    #[inline]
+    pub(crate) fn wakeups(&mut self) -> Wakeups<'_> {
+        let is_serving = self.is_serving();
+        Wakeups {
+            wait_queue: &mut self.wait_queue,
+            machine: &mut self.machine,
+            proposals: &self.proposals,
+            is_serving,
+        }
+    }
+
+    /// Whether a key matters to a blocked command that is registered here.
+    pub fn has_waiters_on(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.wait_queue.has_waiters_on(database, key)
     }
 }
 
@@ -255,7 +281,9 @@ impl MultiRaft {
     ) {
         let WaitToken { session, id } = token;
         if leader == io.env.me() {
-            self.with_replica(io, group, |replica, cx| replica.register_waiter(cx, token, request, demand));
+            self.with_replica(io, group, |replica, cx| {
+                replica.wakeups().register(cx, token, request, demand)
+            });
         } else {
             let message = WaitMessage::Register { id, request, demand };
             io.env.send(leader, &PeerMessage::Waits { group, session, message });
@@ -270,7 +298,8 @@ impl MultiRaft {
             io.env.send(leader, &PeerMessage::Waits { group, session, message: WaitMessage::Renew(digest) });
             return true;
         }
-        self.with_replica(io, group, |replica, cx| replica.renew_waiters(cx, session, digest)) != Some(false)
+        self.with_replica(io, group, |replica, cx| replica.wakeups().renew(cx, session, digest))
+            != Some(false)
     }
 
     /// Handles a gateway's message about its blocked commands.
@@ -283,10 +312,10 @@ impl MultiRaft {
     ) {
         self.with_replica(io, group, |replica, cx| match message {
             WaitMessage::Register { id, request, demand } => {
-                replica.register_waiter(cx, WaitToken { session, id }, request, demand);
+                replica.wakeups().register(cx, WaitToken { session, id }, request, demand);
             }
             WaitMessage::Renew(digest) => {
-                if !replica.renew_waiters(cx, session, digest) {
+                if !replica.wakeups().renew(cx, session, digest) {
                     let lost = PeerMessage::Waits { group, session, message: WaitMessage::Lost };
                     cx.env.send(session.node, &lost);
                 }
@@ -299,7 +328,7 @@ impl MultiRaft {
     pub fn cancel_wait(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
         if leader == io.env.me() {
-            self.with_replica(io, group, |replica, cx| replica.release_waiters(cx, [token]));
+            self.with_replica(io, group, |replica, cx| replica.wakeups().release(cx, [token]));
         } else {
             io.env.send(leader, &PeerMessage::CancelWait { group, session, id });
         }
@@ -311,7 +340,7 @@ impl MultiRaft {
         if leader == io.env.me() {
             self.with_replica(io, group, |replica, cx| {
                 let keys = replica.wait_queue.finish_attempt(token, false, cx.env.now());
-                replica.wake_consumers(cx, keys);
+                replica.wakeups().wake_consumers(cx, keys);
             });
         } else {
             io.env.send(leader, &PeerMessage::WaitRetried { group, session, id });
@@ -348,7 +377,7 @@ fn send_wakeup(cx: &mut Context, token: WaitToken) {
 }
 
 /// A database of the shard, as of its last applied entry.
-fn view(machine: &mut shard::StateMachine, database: DatabaseId) -> Option<impl Database> {
+fn view(machine: &mut StateMachine, database: DatabaseId) -> Option<impl Database> {
     let time = machine.time();
     Some(machine.keyspace_mut()?.database(database, time))
 }

@@ -1,13 +1,47 @@
 //! A replica's side of a full backup: a snapshot at the barrier, which stays pinned until it has been read.
 
-use super::create::{CATCH_UP_GRACE, serve_chunk};
+use super::Snapshots;
+use super::create::{CATCH_UP_GRACE, SnapshotStarter, serve_chunk};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
+use crate::replica::split::SplitState;
 use base::{GroupId, NodeId, Time};
 use env::Env;
 use env::wire::backup::SnapshotState;
 use env::wire::{ChunkId, PeerMessage};
 use storage::SnapshotId;
+
+impl Snapshots {
+    /// Whether a pinned snapshot could probably begin now. The first snapshot of a new shard isn't replaced,
+    /// because the parent can take no snapshot before it is complete. Every barrier would then fail, and
+    /// begin the first snapshot again.
+    pub(crate) fn can_pin(&self, split: &SplitState, env: &Env) -> bool {
+        let (now, served_at) = (env.now(), self.chunk_served_at);
+        let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
+        !(is_read || self.is_leased(now) || env.disk().lacks_space() || self.is_loading())
+            && now >= split.urgent_until
+            && !self.newest.is_inherited()
+    }
+}
+
+impl SnapshotStarter<'_> {
+    fn begin_pinned(&mut self, env: &mut Env) -> bool {
+        if !self.snapshots.can_pin(self.split, env) {
+            return false;
+        }
+        self.snapshots.postpone(self.machine, env);
+        if self.snapshots.newest.id() != self.applied_id {
+            if !self.snapshots.can_begin(self.raft, self.machine, self.split, self.values)
+                || self.machine.applied() <= self.raft.snapshot_index()
+            {
+                return false;
+            }
+            self.begin(env);
+        }
+        self.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
+        true
+    }
+}
 
 impl Replica {
     /// The id that a snapshot of the current state has.
@@ -19,27 +53,7 @@ impl Replica {
     /// because the parent can take no snapshot before it is complete. Every barrier would then fail, and
     /// begin the first snapshot again.
     pub fn can_pin_snapshot(&self, env: &Env) -> bool {
-        let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
-        let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
-        !(is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading())
-            && now >= self.split.urgent_until
-            && !self.is_inherited()
-    }
-
-    fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {
-        if !self.can_pin_snapshot(env) {
-            return false;
-        }
-        self.postpone_snapshot(env);
-        if self.snapshots.newest.id() != self.applied_id() {
-            if !self.can_begin_snapshot() || self.machine.applied() <= self.raft.snapshot_index() {
-                return false;
-            }
-            self.discard_partial(env);
-            self.begin_snapshot(env);
-        }
-        self.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
-        true
+        self.snapshots.can_pin(&self.split, env)
     }
 }
 
@@ -53,7 +67,7 @@ impl MultiRaft {
     /// Begins a snapshot of a group's current state in place of any routine snapshot, and pins it. Returns
     /// false if that isn't possible now, for example while somebody reads the last snapshot.
     pub fn begin_pinned_snapshot(&mut self, env: &mut Env, group: GroupId) -> bool {
-        self.replica_mut(group).is_some_and(|replica| replica.begin_pinned_snapshot(env))
+        self.replica_mut(group).is_some_and(|replica| replica.snapshot_starter().begin_pinned(env))
     }
 
     /// Abandons the snapshot of a barrier that has failed.
@@ -61,7 +75,7 @@ impl MultiRaft {
         let Some(replica) = self.replica_mut(group) else { return };
         replica.snapshots.pinned_until = Time::ZERO;
         if replica.is_writing_snapshot(id) {
-            replica.postpone_snapshot(env);
+            replica.snapshots.postpone(&mut replica.machine, env);
         }
     }
 

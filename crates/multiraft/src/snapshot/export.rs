@@ -1,14 +1,16 @@
 //! A replica's side of an export: snapshots for this node, leases on them for other nodes, and snapshots that
 //! stay in memory.
 
+use super::Snapshots;
 use super::chunks::Filled;
-use super::create::SnapshotWriter;
+use super::create::{SnapshotStarter, SnapshotWriter};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, GroupId, NodeId, Time};
 use env::Env;
 use env::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use keyspace::Keyspace;
+use shard::StateMachine;
 use std::task::Poll;
 use storage::SnapshotId;
 
@@ -24,32 +26,22 @@ pub(super) struct SnapshotLease {
     until: Time,
 }
 
-impl Replica {
-    /// Whether any hash field has a TTL.
-    pub fn fields_expire(&self) -> bool {
-        self.machine.keyspace().is_some_and(Keyspace::has_expiring_fields)
-    }
-
+impl Snapshots {
     /// Whether the keyspace has a running snapshot that belongs to an export and stays in memory. An ordinary
     /// snapshot has left the keyspace by the time it is sealed.
-    pub fn has_diskless_snapshot(&self) -> bool {
-        self.machine.keyspace().is_some_and(Keyspace::snapshot_running)
-            && self.snapshots.writer.as_ref().is_none_or(SnapshotWriter::is_sealed)
-    }
-
-    /// Whether every durable entry is applied, and no prepared transaction has changed a key.
-    pub fn is_quiescent(&self) -> bool {
-        self.machine.applied() >= self.raft.commit_index().max(self.raft.durable_index())
-            && self.machine.is_fully_committed()
-            && !self.machine.is_committing_repair()
+    pub(crate) fn is_diskless_running(&self, machine: &StateMachine) -> bool {
+        machine.keyspace().is_some_and(Keyspace::snapshot_running)
+            && self.writer.as_ref().is_none_or(SnapshotWriter::is_sealed)
     }
 
     /// True if another node's export, or a full backup, needs this replica's snapshot.
-    pub fn has_snapshot_lease(&self, now: Time) -> bool {
-        now < self.snapshots.pinned_until || self.snapshots.lease.is_some_and(|lease| now < lease.until)
+    pub(crate) fn is_leased(&self, now: Time) -> bool {
+        now < self.pinned_until || self.lease.is_some_and(|lease| now < lease.until)
     }
+}
 
-    fn grant_snapshot_lease(
+impl SnapshotStarter<'_> {
+    fn grant_lease(
         &mut self,
         env: &mut Env,
         to: NodeId,
@@ -63,26 +55,60 @@ impl Replica {
             .snapshots
             .lease
             .take_if(is_stale)
-            .is_some_and(|lease| self.is_writing_snapshot(lease.snapshot))
+            .is_some_and(|lease| self.snapshots.is_writing(lease.snapshot))
         {
-            self.abort_snapshot(env);
+            self.snapshots.abort(self.machine, env);
         }
         let snapshot = match (self.snapshots.lease, request.barrier) {
             (Some(lease), _) if (lease.to, lease.request) == (to, request) => lease.snapshot,
-            _ if is_exporting || self.has_snapshot_lease(env.now()) => return None,
+            _ if is_exporting || self.snapshots.is_leased(env.now()) => return None,
             _ if env.now() < self.split.urgent_until => return None,
-            (_, None) => return self.can_begin_snapshot().then(SnapshotLeaseGrant::default),
-            (_, Some(barrier)) if self.machine.has_prepared(barrier) => self.ensure_current_snapshot(env)?,
+            (_, None) => {
+                return self
+                    .snapshots
+                    .can_begin(self.raft, self.machine, self.split, self.values)
+                    .then(SnapshotLeaseGrant::default);
+            }
+            (_, Some(barrier)) if self.machine.has_prepared(barrier) => self.ensure_current(env)?,
             (_, Some(_)) => return None,
         };
         let chunks = match self.snapshots.newest.id() == snapshot {
             true => self.snapshots.newest.chunks.len() as u32,
-            false => self.is_writing_snapshot(snapshot).then_some(0)?,
+            false => self.snapshots.is_writing(snapshot).then_some(0)?,
         };
         self.snapshots.lease =
             Some(SnapshotLease { to, request, snapshot, until: env.now() + LEASE_DURATION });
         self.snapshots.chunk_served_at = env.now();
-        Some(SnapshotLeaseGrant { snapshot, chunks, fields_expire: self.fields_expire() })
+        Some(SnapshotLeaseGrant {
+            snapshot,
+            chunks,
+            fields_expire: self.machine.keyspace().is_some_and(Keyspace::has_expiring_fields),
+        })
+    }
+}
+
+impl Replica {
+    /// Whether any hash field has a TTL.
+    pub fn fields_expire(&self) -> bool {
+        self.machine.keyspace().is_some_and(Keyspace::has_expiring_fields)
+    }
+
+    /// Whether every durable entry is applied, and no prepared transaction has changed a key.
+    pub fn is_quiescent(&self) -> bool {
+        self.machine.applied() >= self.raft.commit_index().max(self.raft.durable_index())
+            && self.machine.is_fully_committed()
+            && !self.machine.is_committing_repair()
+    }
+
+    /// Whether the keyspace has a running snapshot that belongs to an export and stays in memory. An ordinary
+    /// snapshot has left the keyspace by the time it is sealed.
+    pub fn has_diskless_snapshot(&self) -> bool {
+        self.snapshots.is_diskless_running(&self.machine)
+    }
+
+    /// True if another node's export, or a full backup, needs this replica's snapshot.
+    pub fn has_snapshot_lease(&self, now: Time) -> bool {
+        self.snapshots.is_leased(now)
     }
 }
 
@@ -90,20 +116,20 @@ impl MultiRaft {
     /// Returns the id of a snapshot of a group's current state, beginning one if necessary. `None` if that
     /// isn't possible now.
     pub fn ensure_current_snapshot(&mut self, env: &mut Env, group: GroupId) -> Option<SnapshotId> {
-        self.replica_mut(group)?.ensure_current_snapshot(env)
+        self.replica_mut(group)?.snapshot_starter().ensure_current(env)
     }
 
     /// Keeps a group's snapshot from being replaced while it is read, unless the log grows too large.
     pub fn keep_snapshot(&mut self, group: GroupId, now: Time) {
         if let Some(replica) = self.replica_mut(group) {
-            replica.keep_snapshot(now);
+            replica.snapshots.keep(now);
         }
     }
 
     /// Aborts snapshot `id`, if it is the one being written.
     pub fn abort_snapshot(&mut self, env: &mut Env, group: GroupId, id: SnapshotId) {
         if let Some(replica) = self.replica_mut(group).filter(|replica| replica.is_writing_snapshot(id)) {
-            replica.abort_snapshot(env);
+            replica.snapshots.abort(&mut replica.machine, env);
         }
     }
 
@@ -116,13 +142,13 @@ impl MultiRaft {
         request: SnapshotLeaseRequest,
         is_exporting: bool,
     ) -> Option<SnapshotLeaseGrant> {
-        self.replica_mut(request.group)?.grant_snapshot_lease(env, to, request, is_exporting)
+        self.replica_mut(request.group)?.snapshot_starter().grant_lease(env, to, request, is_exporting)
     }
 
     /// Begins a snapshot that stays in memory, in place of any snapshot that is being written.
     pub fn begin_diskless_snapshot(&mut self, env: &mut Env, group: GroupId) {
         let Some(replica) = self.replica_mut(group) else { return };
-        replica.postpone_snapshot(env);
+        replica.snapshots.postpone(&mut replica.machine, env);
         replica.snapshots.queue = Default::default();
         if let Some(keyspace) = replica.machine.keyspace_mut() {
             keyspace.begin_snapshot();

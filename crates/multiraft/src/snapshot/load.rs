@@ -197,7 +197,7 @@ impl ReplicaState {
                 Source::Snapshot(load) => Some(load),
                 Source::Parent(_) => None,
             },
-            Self::Active(replica) => replica.loader_mut(),
+            Self::Active(replica) => replica.snapshots.loader_mut(),
         }
     }
 }
@@ -236,7 +236,11 @@ impl MultiRaft {
     ) {
         let active = self.replicas.get_mut(chunk.group.0 as usize).and_then(ReplicaState::active_mut);
         match active.filter(|replica| !replica.is_loading()) {
-            Some(replica) => replica.handle_chunk(&mut self.shared.context(io), from, chunk, bytes),
+            Some(replica) => {
+                if let Some(failure) = replica.snapshots.handle_chunk(io.env, from, chunk, bytes) {
+                    replica.step(&mut self.shared.context(io), failure);
+                }
+            }
             None => self.step_snapshot_loader(io, chunk.group, |load, env| {
                 load.handle_chunk(env, from, chunk, bytes)
             }),

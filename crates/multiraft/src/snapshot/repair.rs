@@ -1,77 +1,76 @@
 //! Repairs corrupt chunks of a replica's newest snapshot from other replicas. If no replica has the chunks, a
 //! new snapshot replaces the corrupt snapshot.
 
+use super::Snapshots;
 use super::create::SnapshotWriter;
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
-use crate::replica::Replica;
-use crate::shared::Context;
 use base::NodeId;
 use bytes::Bytes;
 use env::Env;
 use env::api::Level;
 use env::wire::ChunkId;
+use raft::Raft;
 use storage::{Op as DiskOp, SnapshotId};
 
-impl Replica {
+impl Snapshots {
     /// Handles a chunk that a peer has requested, and that is corrupt on disk. If the chunk belongs to the
     /// newest snapshot, fetches it from other replicas.
-    pub(crate) fn handle_corrupt_chunk(&mut self, env: &mut Env, chunk: ChunkId) {
+    pub(crate) fn handle_corrupt_chunk(&mut self, raft: &Raft, env: &mut Env, chunk: ChunkId) {
         let id = SnapshotId { index: chunk.index, term: chunk.term };
-        if self.snapshots.newest.id() != id || self.snapshots.install.is_some() || self.snapshots.is_corrupt {
+        if self.newest.id() != id || self.install.is_some() || self.is_corrupt {
             return;
         }
-        let mut fetch =
-            self.snapshots.repair.take().unwrap_or_else(|| ChunkFetcher::new(env, self.group, id, None));
-        fetch.add_members(env, self.raft.membership());
+        let mut fetch = self.repair.take().unwrap_or_else(|| ChunkFetcher::new(env, self.group, id, None));
+        fetch.add_members(env, raft.membership());
         fetch.want(chunk.number);
         fetch.send_requests(env, CHUNKS_IN_FLIGHT_MAX);
-        self.snapshots.repair = Some(fetch);
+        self.repair = Some(fetch);
     }
 
     pub(super) fn handle_repair_chunk(
         &mut self,
-        cx: &mut Context,
+        env: &mut Env,
         from: NodeId,
         chunk: ChunkId,
         bytes: Option<Bytes>,
     ) {
-        let Some(fetch) = &mut self.snapshots.repair else { return };
-        let expected = self.snapshots.newest.chunks.get(chunk.number as usize);
-        let is_valid = fetch.handle_chunk(cx.env, from, chunk, bytes.as_ref(), expected);
+        let Some(fetch) = &mut self.repair else { return };
+        let expected = self.newest.chunks.get(chunk.number as usize);
+        let is_valid = fetch.handle_chunk(env, from, chunk, bytes.as_ref(), expected);
         let Some(bytes) = bytes.filter(|_| is_valid) else { return };
-        fetch.send_requests(cx.env, CHUNKS_IN_FLIGHT_MAX);
+        fetch.send_requests(env, CHUNKS_IN_FLIGHT_MAX);
         if fetch.is_done() {
-            self.snapshots.repair = None;
+            self.repair = None;
         }
         // No repair is needed if the manifest of the next snapshot is already being written.
-        if self.snapshots.writer.as_ref().is_some_and(SnapshotWriter::is_sealed) {
+        if self.writer.as_ref().is_some_and(SnapshotWriter::is_sealed) {
             return;
         }
         base::mark!("corrupt_chunk_repaired_online");
         let number = chunk.number;
-        cx.env.log(
+        env.log(
             Level::Warn,
             format!(
                 "{}: chunk {number} of its snapshot was corrupt; it was repaired from node {from}",
                 self.group
             ),
         );
-        cx.env.append_to_wal(DiskOp::SnapshotChunk {
+        env.append_to_wal(DiskOp::SnapshotChunk {
             group: self.group,
-            snapshot: self.snapshots.newest.id(),
+            snapshot: self.newest.id(),
             number,
             bytes,
         });
     }
 
     pub(super) fn tick_chunk_repair(&mut self, env: &mut Env, nodes: impl Iterator<Item = NodeId>) {
-        let Some(fetch) = &mut self.snapshots.repair else { return };
+        let Some(fetch) = &mut self.repair else { return };
         fetch.add_sources(env, nodes);
         if fetch.tick(env) {
             return;
         }
-        self.snapshots.repair = None;
-        self.snapshots.is_corrupt = true;
+        self.repair = None;
+        self.is_corrupt = true;
         base::mark!("unrepairable_snapshot_recreated");
         env.log(
             Level::Warn,

@@ -86,7 +86,7 @@ impl MultiRaft {
             );
         } else if env.config().value_cache.is_some() {
             let late =
-                self.replicas().filter(|it| it.is_slow_to_take_over(env.now()) && !it.is_stopped_by_value());
+                self.replicas().filter(|it| it.is_slow_to_take_over(env.now()) && !it.values.is_stopped());
             if let count @ 1.. = late.map(|it| it.unapplied_entries()).sum::<u64>() {
                 env.log(
                     Level::Info,

@@ -93,9 +93,9 @@ impl MultiRaft {
             self.free_memory(io);
             let replica = self.replicas[group.0 as usize].active_mut();
             let op = decode_op(&mut &part[..]).ok();
-            replica
-                .zip(op)
-                .is_some_and(|(replica, op)| replica.admit(&mut self.shared.context(io), &op).is_ok())
+            replica.zip(op).is_some_and(|(replica, op)| {
+                replica.admission().admit(&mut self.shared.context(io), &op).is_ok()
+            })
         })
     }
 

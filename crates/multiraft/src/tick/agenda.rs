@@ -123,7 +123,7 @@ impl Replica {
             || !self.wait_queue.is_empty()
             || !self.txns.lock_free
             || self.raft.has_unconfirmed_reads()
-            || self.has_snapshot_work()
+            || self.snapshots.has_work(&self.machine)
             || self.split.is_log_needed
             || self.raft.is_contradicted()
     }

@@ -3,6 +3,7 @@
 //!
 //! While too many victims wait for their spill, no replica applies an entry or loads a chunk.
 
+use super::entries::Wait;
 use super::{Purpose, Values, open_file};
 use crate::groups::MultiRaft;
 use crate::per_group::Totals;
@@ -125,8 +126,9 @@ impl MultiRaft {
         if !self.shared.values.cache.lags(settings) {
             for group in std::mem::take(&mut self.shared.values.cache.waiting) {
                 self.resume_snapshot_loader(io.env, group);
-                if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
-                    replica.resume_after_spills(&mut self.shared.context(io));
+                let replica = self.replicas[group.0 as usize].active_mut();
+                if let Some(replica) = replica.filter(|it| it.values.wait == Some(Wait::Room)) {
+                    replica.resume_apply(&mut self.shared.context(io));
                 }
             }
         }

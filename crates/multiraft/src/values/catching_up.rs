@@ -19,13 +19,13 @@ impl Replica {
     /// Whether committed entries wait for loads or spills, and are either many or late.
     pub(crate) fn has_apply_backlog(&self, now: Time) -> bool {
         matches!(self.values.wait, Some(Wait::Room | Wait::Loads))
-            && (self.unapplied_entries() > BACKLOG_ENTRIES || self.applies_late(now))
+            && (self.unapplied_entries() > BACKLOG_ENTRIES || self.lag.applies_late(self.applied(), now))
     }
 
     /// Whether this replica should let another replica lead, because its entries are late waiting for the
     /// disk. An election considers only the logs.
     pub(crate) fn is_slow_to_take_over(&self, now: Time) -> bool {
-        !self.is_serving() && self.values.is_waiting() && self.applies_late(now)
+        !self.is_serving() && self.values.is_waiting() && self.lag.applies_late(self.applied(), now)
     }
 }
 
@@ -38,7 +38,7 @@ impl MultiRaft {
 
     /// Whether the local replica was elected, and will serve once it has applied its log.
     pub fn is_taking_over(&self, env: &Env, group: GroupId) -> bool {
-        let is_due = |it: &Replica| it.raft.is_leader() && !it.is_serving() && !it.is_stopped_by_value();
+        let is_due = |it: &Replica| it.raft.is_leader() && !it.is_serving() && !it.values.is_stopped();
         env.config().value_cache.is_some()
             && !env.disk().lacks_space()
             && self.replica(group).is_some_and(is_due)

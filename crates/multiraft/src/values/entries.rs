@@ -8,11 +8,13 @@ use super::Purpose;
 use super::repair::{Damage, RETRY};
 use crate::replica::Replica;
 use crate::shared::Context;
-use base::{Duration, Entry, Index, Time};
+use base::{Duration, Entry, GroupId, Index, Time};
 use env::Env;
 use env::api::Level;
 use keyspace::Keyspace;
 use keyspace::cold::{ColdValue, Load};
+use raft::Raft;
+use shard::StateMachine;
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,8 +35,7 @@ pub(crate) struct ReplicaValues {
     loads: BTreeMap<u64, Option<Index>>,
     /// The last entry whose loads were begun ahead of its turn.
     prefetched: Index,
-    /// The size of the values that the open batch needs and that may be cold.
-    pub(crate) batch_bytes: u64,
+
     /// After a failed load, the next load for an index waits until this time.
     index_retry_at: Time,
     /// When an index that waits for memory is logged again.
@@ -63,7 +64,16 @@ impl ReplicaValues {
     }
 }
 
-impl Replica {
+/// A handle that loads one replica's cold values into its state machine.
+pub(crate) struct ValueLoader<'a> {
+    pub(super) group: GroupId,
+    pub(super) values: &'a mut ReplicaValues,
+    pub(super) machine: &'a mut StateMachine,
+    /// Mutable so that a replica with an unreadable value can ask for a snapshot.
+    pub(super) raft: &'a mut Raft,
+}
+
+impl ValueLoader<'_> {
     /// Whether `entry` must wait for values before it is applied. If so, the replica is resumed later.
     #[inline]
     pub(crate) fn awaits_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
@@ -136,26 +146,26 @@ impl Replica {
         self.values.loads.insert(id, entry);
     }
 
-    /// Handles the end of a load, whose values are installed.
-    pub(super) fn handle_loaded(&mut self, cx: &mut Context, id: u64, failure: Option<String>) {
-        let Some(entry) = self.values.loads.remove(&id) else { return };
+    /// Handles the end of a load, whose values are installed. Returns whether the `next` entry to apply has
+    /// waited for this load, and can go on.
+    pub(super) fn handle_loaded(
+        &mut self,
+        cx: &mut Context,
+        id: u64,
+        failure: Option<String>,
+        next: Option<Index>,
+    ) -> bool {
+        let Some(entry) = self.values.loads.remove(&id) else { return false };
         if entry.is_none() {
             self.values.index_retry_at = failure.map_or(Time::ZERO, |_| cx.env.now() + RETRY / 2);
-            return self.load_indexed_values(cx);
-        }
-        if self.values.wait == Some(Wait::Loads) && self.unapplied.front().map(|next| next.index) == entry {
+            self.load_indexed_values(cx);
+        } else if self.values.wait == Some(Wait::Loads) && next == entry {
             match failure {
                 Some(why) => self.stop_for_repair(cx, why),
-                None if self.values.is_loading(entry) => {}
-                None => self.resume_apply(cx),
+                None => return !self.values.is_loading(entry),
             }
         }
-    }
-
-    pub(super) fn resume_after_spills(&mut self, cx: &mut Context) {
-        if self.values.wait == Some(Wait::Room) {
-            self.resume_apply(cx);
-        }
+        false
     }
 
     /// Loads the next values that a new index covers.
@@ -175,6 +185,18 @@ impl Replica {
                 self.values.index_warning_at = cx.env.now() + WARNING_INTERVAL;
                 cx.env.log(Level::Error, format!("{}: {INDEX_WAITS}", self.group));
             }
+        }
+    }
+}
+
+impl Replica {
+    #[inline]
+    pub(crate) fn value_loader(&mut self) -> ValueLoader<'_> {
+        ValueLoader {
+            group: self.group,
+            values: &mut self.values,
+            machine: &mut self.machine,
+            raft: &mut self.raft,
         }
     }
 

@@ -2,7 +2,8 @@
 //! the value can't leave memory any more. While spills fail, any change fixes a value.
 
 use crate::groups::MultiRaft;
-use crate::replica::Replica;
+use crate::replica::admission::Admission;
+use crate::replica::is_shard;
 use crate::shared::Context;
 use base::DatabaseId;
 use env::Env;
@@ -11,10 +12,12 @@ use shard::op::Op;
 use shard::state_machine::cold::effects::effects_on_values;
 use std::collections::BTreeSet;
 
-impl Replica {
+impl Admission<'_> {
     /// Rejects a write that would fix values in memory on a node whose memory is full.
     pub(crate) fn check_fixed_values(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
-        let Some(keyspace) = self.machine.keyspace().filter(|_| self.is_shard()) else { return Ok(()) };
+        let Some(keyspace) = self.machine.keyspace().filter(|_| is_shard(self.group, self.raft)) else {
+            return Ok(());
+        };
         let values = &cx.shared.values;
         let is_unspillable = cx.env.disk().lacks_space()
             && cx

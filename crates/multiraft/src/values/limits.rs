@@ -3,14 +3,17 @@
 
 use super::Values;
 use crate::groups::{MultiRaft, ReplicaState};
-use crate::replica::Replica;
+use crate::replica::admission::Admission;
+use crate::replica::is_shard;
 use crate::shared::Shared;
+use crate::snapshot::spilled_bytes;
 use base::{DatabaseId, Duration};
 use command::Spec;
 use env::Env;
 use env::api::Level;
 use env::value_cache::ValueStats;
 use env::wire::usage::CacheUsage;
+use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::uses_values;
@@ -39,6 +42,11 @@ const NO_ROOM: &str = "the disk has too little room left for the next snapshot o
 impl Values {
     fn loaded_bytes_max(&self) -> u64 {
         self.cached_nodes.values().copied().min().unwrap_or(u64::MAX)
+    }
+
+    /// Whether an entry that needs `bytes` of values that may be cold should take no more operations.
+    pub(crate) fn fills_entry(&self, bytes: u64) -> bool {
+        bytes > self.loaded_bytes_max() / ENTRIES_PER_LIMIT
     }
 
     /// Rejects one of an operation's `parts` if it needs more than its share of `loaded-bytes-max`. A single
@@ -76,25 +84,7 @@ impl Shared {
     }
 }
 
-impl Replica {
-    /// The number and size of the values that an operation needs and that may be cold.
-    fn needed_values(&self, op: &Op<'_>, is_prepared: bool) -> (usize, u64) {
-        let (Some(keyspace), mut bytes, mut seen) = (self.machine.keyspace(), 0, BTreeSet::new()) else {
-            return (0, 0);
-        };
-        self.machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
-            let size = keyspace.eligible_bytes(database, key);
-            bytes += size.filter(|_| seen.insert((database, keyspace.position_of(key)))).unwrap_or(0);
-        });
-        (seen.len(), bytes)
-    }
-
-    /// Counts an operation of the open batch, and returns whether the batch should end with it.
-    pub(crate) fn fills_batch_with_values(&mut self, values: &Values, op: &Op<'_>) -> bool {
-        self.values.batch_bytes += self.needed_values(op, false).1;
-        self.values.batch_bytes > values.loaded_bytes_max() / ENTRIES_PER_LIMIT
-    }
-
+impl Admission<'_> {
     /// Rejects an operation whose values are too large to load, or known to be unreadable. `participants` is
     /// set if the operation needs the old values for an undo log, as a Prepare does.
     pub(crate) fn check_values(
@@ -104,14 +94,18 @@ impl Replica {
         participants: Option<usize>,
     ) -> Result<(), RequestError> {
         let is_prepared = participants.is_some();
-        let mut error = self.stop_error();
-        if self.has_unreadable_value() {
+        let mut error = self.values.stop_error(self.group, self.raft);
+        if self.values.has_unreadable_value() {
             self.machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
-                error = error.take().or_else(|| self.damage_error(database, key));
+                error = error.take().or_else(|| self.values.damage_error(self.machine, database, key));
             });
         }
-        if self.is_shard() {
-            values.check_size(self.needed_values(op, is_prepared), participants.unwrap_or(1), is_prepared)?;
+        if is_shard(self.group, self.raft) {
+            values.check_size(
+                needed_values(self.machine, op, is_prepared),
+                participants.unwrap_or(1),
+                is_prepared,
+            )?;
         }
         error.map_or(Ok(()), Err)
     }
@@ -204,16 +198,17 @@ impl MultiRaft {
         if free_bytes / 2 > self.shared.memory.used + LOG_MARGIN_BYTES_MAX && !env.disk().lacks_space() {
             return;
         }
-        let log_margin = (self.replicas().map(|it| it.log_bytes).sum::<u64>() / 2).min(LOG_MARGIN_BYTES_MAX);
+        let log_margin =
+            (self.replicas().map(|it| it.log_bytes()).sum::<u64>() / 2).min(LOG_MARGIN_BYTES_MAX);
         let free_bytes = free_bytes.saturating_sub(log_margin);
-        let free_bytes = free_bytes + self.replicas().map(Replica::written_snapshot_bytes).sum::<u64>();
+        let free_bytes = free_bytes + self.replicas().map(|it| it.snapshots.written_bytes()).sum::<u64>();
         let largest = self.replicas().map(|it| it.machine.memory_bytes()).max().unwrap_or(0);
         for replica in
             self.replicas.iter_mut().filter_map(ReplicaState::active_mut).filter(|_| free_bytes / 2 < largest)
         {
-            let garbage = replica.log_bytes + replica.spilled_bytes();
+            let garbage = replica.log_bytes() + spilled_bytes(&replica.machine);
             if garbage > replica.machine.memory_bytes().max(largest / 8) / 8 && !replica.is_snapshotting() {
-                replica.request_snapshot();
+                replica.snapshots.request();
                 self.shared.wake(replica.group);
             }
         }
@@ -230,4 +225,16 @@ impl MultiRaft {
             None => {}
         }
     }
+}
+
+/// The number and size of the values that an operation needs and that may be cold.
+pub(crate) fn needed_values(machine: &StateMachine, op: &Op<'_>, is_prepared: bool) -> (usize, u64) {
+    let (Some(keyspace), mut bytes, mut seen) = (machine.keyspace(), 0, BTreeSet::new()) else {
+        return (0, 0);
+    };
+    machine.visit_needed_keys(op, is_prepared, &mut |database, key| {
+        let size = keyspace.eligible_bytes(database, key);
+        bytes += size.filter(|_| seen.insert((database, keyspace.position_of(key)))).unwrap_or(0);
+    });
+    (seen.len(), bytes)
 }

@@ -6,10 +6,12 @@
 //! state.
 
 use super::Purpose;
-use super::entries::Wait;
+use super::entries::{ReplicaValues, ValueLoader, Wait};
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::memory::catch_up::request_snapshot_of;
 use crate::replica::Replica;
 use crate::shared::Context;
+use crate::snapshot::Snapshots;
 use base::{Duration, GroupId, Index, NodeId, Time};
 use bytes::Bytes;
 use catalog::view::CatalogView;
@@ -19,6 +21,8 @@ use env::wire::PeerMessage;
 use env::wire::values::{ValueMessage, ValueRequest};
 use env::{Env, Io};
 use keyspace::cold::Load;
+use raft::Raft;
+use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::lock_set::DatabaseKey;
 use shard::op::Op;
@@ -143,78 +147,28 @@ impl MultiRaft {
     }
 }
 
-impl Replica {
-    /// Whether some value is unreadable, so that no snapshot could be completed.
-    pub(crate) fn has_unreadable_value(&self) -> bool {
-        !self.values.damage.keys.is_empty() || self.is_stopped_by_value()
-    }
-
-    /// Whether this replica has an unreadable value, or has had one since its last snapshot.
-    pub(crate) fn has_bad_file(&self) -> bool {
-        self.values.damage.has_bad_file || self.has_unreadable_value()
-    }
-
-    /// Whether the next snapshot can replace a file with an unreadable value, because no key has an
-    /// unreadable value any more.
-    pub fn can_replace_bad_file(&self) -> bool {
-        let Damage { keys, has_bad_file, .. } = &self.values.damage;
-        *has_bad_file
-            && !self.is_stopped_by_value()
-            && keys.keys().all(|(database, key)| self.damage_error(*database, key).is_none())
-    }
-
-    /// Forgets the file with an unreadable value. Call this when a snapshot is complete, which has verified
-    /// all values.
-    pub(crate) fn forget_bad_file(&mut self) {
-        self.values.damage.has_bad_file = false;
-    }
-
-    /// Whether this replica has stopped applying, because the next entry needs an unreadable value.
-    pub fn is_stopped_by_value(&self) -> bool {
-        matches!(self.values.wait, Some(Wait::Repair(_)))
-    }
-
-    /// The error for all requests, if this replica has stopped at an unreadable value and no other can take
-    /// over.
-    pub(crate) fn stop_error(&self) -> Option<RequestError> {
-        let Some(Wait::Repair(why)) = &self.values.wait else { return None };
-        let text = || format!("-ERR not executed: {} has stopped at a write, because {why}\r\n", self.group);
-        self.is_only_copy().then(|| RequestError::Other(text().into()))
-    }
-
-    /// Warns if the next start may fail because of an unreadable value. Call this before the node stops.
-    pub fn warn_of_bad_file(&self, env: &mut Env) {
-        if self.has_bad_file() && self.is_only_copy() {
-            let text = "no snapshot has replaced the file with its corrupt value. Unless that is a spill file, the next start will ask for `sihai recover`";
-            env.log(Level::Error, format!("{}: {text}", self.group));
-        }
-    }
-
-    fn is_only_copy(&self) -> bool {
-        self.raft.progress().count() == 1
-    }
-
-    /// The error for a write that needs this key's value, if the value is unreadable. The write would stop
-    /// the shard.
-    pub(super) fn damage_error(&self, database: base::DatabaseId, key: &[u8]) -> Option<RequestError> {
-        let (checksum, why) = self.values.damage.keys.get(&(database, Bytes::copy_from_slice(key)))?;
-        let is_current = self.machine.keyspace()?.cold_value(database, key)?.checksum() == *checksum;
-        is_current.then(|| RequestError::of_values(why))
-    }
-
-    /// Remembers which of a load's values are unreadable.
-    pub(super) fn record_load(&mut self, cx: &mut Context, load: &Load, view: &CatalogView) {
-        if !load.has_met_damage && self.values.damage.keys.is_empty() {
+impl ReplicaValues {
+    /// Remembers which of a load's values are unreadable, and asks for a snapshot that replaces their file.
+    pub(super) fn record_load(
+        &mut self,
+        machine: &StateMachine,
+        snapshots: &mut Snapshots,
+        cx: &mut Context,
+        group: GroupId,
+        load: &Load,
+        view: &CatalogView,
+    ) {
+        if !load.has_met_damage && self.damage.keys.is_empty() {
             return;
         }
         cx.env.counters_mut().values.damaged_loads += u64::from(load.has_met_damage);
         // A snapshot may have replaced the values' files meanwhile.
-        let Some(keyspace) = self.machine.keyspace() else { return };
+        let Some(keyspace) = machine.keyspace() else { return };
         let values = Vec::from_iter(load.values().iter().filter(|value| keyspace.uses_file_of(value)));
         if values.is_empty() {
             return;
         }
-        let (group, damage) = (self.group, &mut self.values.damage);
+        let damage = &mut self.damage;
         for value in values {
             let key = (value.database, value.key.clone());
             let Some(why) = value.describe_failure() else {
@@ -236,13 +190,57 @@ impl Replica {
                 cx.env.log(Level::Error, format!("{group}{database}: {why}. {advice}"));
             }
         }
-        if load.has_met_damage && self.replace_snapshot() && load.missing().next().is_none() {
+        if load.has_met_damage && snapshots.replace(machine) && load.missing().next().is_none() {
             let text = "a cold value was corrupt, and was read from another copy; a new snapshot follows";
             cx.env.log(Level::Warn, format!("{group}: {text}"));
         }
         cx.shared.wake(group);
     }
 
+    /// Whether some value is unreadable, so that no snapshot could be completed.
+    pub(crate) fn has_unreadable_value(&self) -> bool {
+        !self.damage.keys.is_empty() || self.is_stopped()
+    }
+
+    /// Whether this replica has an unreadable value, or has had one since its last snapshot.
+    pub(crate) fn has_bad_file(&self) -> bool {
+        self.damage.has_bad_file || self.has_unreadable_value()
+    }
+
+    /// Forgets the file with an unreadable value. Call this when a snapshot is complete, which has verified
+    /// all values.
+    pub(crate) fn forget_bad_file(&mut self) {
+        self.damage.has_bad_file = false;
+    }
+
+    /// Whether this replica has stopped applying, because the next entry needs an unreadable value.
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.wait, Some(Wait::Repair(_)))
+    }
+
+    /// The error for all requests, if this replica has stopped at an unreadable value and no other can take
+    /// over.
+    pub(crate) fn stop_error(&self, group: GroupId, raft: &Raft) -> Option<RequestError> {
+        let Some(Wait::Repair(why)) = &self.wait else { return None };
+        let text = || format!("-ERR not executed: {} has stopped at a write, because {why}\r\n", group);
+        is_only_copy(raft).then(|| RequestError::Other(text().into()))
+    }
+
+    /// The error for a write that needs this key's value, if the value is unreadable. The write would stop
+    /// the shard.
+    pub(super) fn damage_error(
+        &self,
+        machine: &StateMachine,
+        database: base::DatabaseId,
+        key: &[u8],
+    ) -> Option<RequestError> {
+        let (checksum, why) = self.damage.keys.get(&(database, Bytes::copy_from_slice(key)))?;
+        let is_current = machine.keyspace()?.cold_value(database, key)?.checksum() == *checksum;
+        is_current.then(|| RequestError::of_values(why))
+    }
+}
+
+impl ValueLoader<'_> {
     pub(super) fn stop_for_repair(&mut self, cx: &mut Context, why: String) {
         base::mark!("entry_needs_unreadable_value");
         if self.raft.is_replaying() {
@@ -256,15 +254,16 @@ impl Replica {
         self.raft.set_needs_snapshot(true);
     }
 
-    /// Tries the unreadable values again: the disk may have recovered, or a peer returned.
-    pub(super) fn tick_damage(&mut self, cx: &mut Context) {
-        if !self.has_bad_file() {
-            return;
+    /// Tries the unreadable values again: the disk may have recovered, or a peer returned. Returns
+    /// whether a retry was due.
+    fn retry_unreadable(&mut self, cx: &mut Context) -> bool {
+        if !self.values.has_bad_file() {
+            return false;
         }
         cx.shared.wake(self.group);
         let Some(keyspace) = self.machine.keyspace().filter(|_| cx.env.now() >= self.values.damage.retry_at)
         else {
-            return;
+            return false;
         };
         self.values.damage.retry_at = cx.env.now() + RETRY;
         let mut values = Vec::new();
@@ -282,12 +281,41 @@ impl Replica {
         if load.bytes() > 0 && !self.values.is_loading(None) {
             self.start_load(cx, None, load);
         }
-        if self.is_stopped_by_value() {
+        true
+    }
+}
+
+impl Replica {
+    /// Whether the next snapshot can replace a file with an unreadable value, because no key has an
+    /// unreadable value any more.
+    pub fn can_replace_bad_file(&self) -> bool {
+        let Damage { keys, has_bad_file, .. } = &self.values.damage;
+        *has_bad_file
+            && !self.values.is_stopped()
+            && keys
+                .keys()
+                .all(|(database, key)| self.values.damage_error(&self.machine, *database, key).is_none())
+    }
+
+    /// Warns if the next start may fail because of an unreadable value. Call this before the node stops.
+    pub fn warn_of_bad_file(&self, env: &mut Env) {
+        if self.values.has_bad_file() && is_only_copy(&self.raft) {
+            let text = "no snapshot has replaced the file with its corrupt value. Unless that is a spill file, the next start will ask for `sihai recover`";
+            env.log(Level::Error, format!("{}: {text}", self.group));
+        }
+    }
+
+    /// Retries the unreadable values. A replica that stays stopped by a value asks its leader for a snapshot.
+    pub(super) fn tick_damage(&mut self, cx: &mut Context) {
+        if !self.value_loader().retry_unreadable(cx) {
+            return;
+        }
+        if self.values.is_stopped() {
             self.resume_apply(cx);
         }
         let leader = self.raft.leader().map(|leader| leader.node).filter(|node| *node != cx.env.me());
-        if let Some(leader) = leader.filter(|_| self.is_stopped_by_value()) {
-            self.request_snapshot_of(cx.env, leader, self.raft.last_index());
+        if let Some(leader) = leader.filter(|_| self.values.is_stopped()) {
+            request_snapshot_of(self.group, cx.env, leader, self.raft.last_index());
         }
     }
 
@@ -296,11 +324,15 @@ impl Replica {
         if self.raft.last_index() <= index {
             self.write(cx, Waiter::None, &Op::Tick);
         }
-        if self.snapshot().index >= index && !self.is_inherited() {
+        if self.snapshot().index >= index && !self.snapshot().is_inherited() {
             self.raft.offer_snapshot(cx.env.now(), to);
         } else if self.machine.applied() >= index {
-            self.request_snapshot();
+            self.snapshots.request();
         }
         cx.shared.dirty.push(self.group);
     }
+}
+
+fn is_only_copy(raft: &Raft) -> bool {
+    raft.progress().count() == 1
 }

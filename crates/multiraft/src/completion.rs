@@ -47,8 +47,7 @@ impl MultiRaft {
     /// precede any new request, which may come from the same client.
     #[inline]
     pub(crate) fn preserve_order(&mut self, io: &mut Io, group: GroupId) {
-        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
-        if let Some(replica) = replica {
+        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.requeue_orphaned_batch(&mut self.shared.context(io));
         }
         if self.shared.has_requeued {

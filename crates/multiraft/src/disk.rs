@@ -235,11 +235,10 @@ impl MultiRaft {
     pub(crate) fn cancel_blocking_snapshot(&mut self, io: &mut Io) {
         let Some((group, snapshot)) = io.env.disk().blocking_snapshot() else { return };
         let cancelled = match self.replicas.get_mut(group.0 as usize) {
-            Some(ReplicaState::Active(replica)) => replica.snapshots.cancel_for_space(
-                &mut replica.machine,
-                &mut self.shared.context(io),
-                snapshot,
-            ),
+            Some(ReplicaState::Active(replica)) => {
+                let cx = &mut self.shared.context(io);
+                replica.snapshots.cancel_for_space(&mut replica.machine, cx, snapshot)
+            }
             // The snapshot is complete, and one of its chunks is being repaired.
             Some(ReplicaState::Loading(_)) => false,
             Some(ReplicaState::Absent | ReplicaState::Damaged(_)) | None => true,

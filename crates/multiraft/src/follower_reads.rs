@@ -112,11 +112,7 @@ impl MultiRaft {
     /// Forwards a client's waiting reads, so that the client's next command can follow them to the leader.
     pub fn forward_waiting_reads(&mut self, io: &mut Io, group: GroupId, client: ClientId) {
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
-            replica.read_queue.forward_reads_of(
-                replica.group,
-                &mut self.shared.context(io),
-                &[client].into(),
-            );
+            replica.read_queue.forward_reads_of(&mut self.shared.context(io), &[client].into());
         }
     }
 

@@ -60,9 +60,9 @@ const PERSISTENCE_MAX: Duration = Duration::from_secs(60);
 /// The timeout of sent requests while their leader is sending a long frame.
 const LONG_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The send window: at most this many request bytes, or one request, are in flight to a leader. All groups
-/// share one link, and the window bounds the link's backlog.
-const WINDOW_BYTES: usize = 1 << 20;
+/// At most this many request bytes, or one request, are in flight to a leader. All groups share one link,
+/// and this limit bounds the link's backlog.
+const SENT_BYTES_MAX: usize = 1 << 20;
 
 /// On the wire, a request id carries [`PendingRequest::attempt`] above this many bits.
 const ID_BITS: u32 = 56;
@@ -283,8 +283,8 @@ impl Forwarder {
         let watermark = self.ack_watermark();
         let (mut due, mut predecessors) = (Vec::new(), self.predecessors(cx.env).into_iter());
         for pending in self.pending.iter_mut().skip(self.sent) {
-            if self.in_flight_bytes >= WINDOW_BYTES {
-                base::mark!("forwarding_window_full");
+            if self.in_flight_bytes >= SENT_BYTES_MAX {
+                base::mark!("forwarding_limit_reached");
                 break;
             }
             self.in_flight_bytes += pending.payload().len();

@@ -183,12 +183,8 @@ impl MultiRaft {
         let Some(forks) = is_led.then(|| self.fork_at_leaders(io, &requests)).flatten() else { return false };
         let result = CutResult { forks: forks.into_iter().enumerate().collect(), outcomes: Vec::new() };
         let confirm = |(group, _): &(GroupId, ForkRequest)| {
-            Some((
-                *group,
-                self.shared
-                    .context(io)
-                    .confirm(*group, &mut self.replicas[group.0 as usize].active_mut()?.raft)?,
-            ))
+            let raft = &mut self.replicas[group.0 as usize].active_mut()?.raft;
+            Some((*group, self.shared.context(io).confirm(*group, raft)?))
         };
         match &Vec::from_iter(requests.iter().filter_map(confirm))[..] {
             [] => self.shared.follower_reads.cuts.report(waiter, Some(result)),

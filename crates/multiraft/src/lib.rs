@@ -5,6 +5,9 @@
 //! `env`. Most inputs only mark a replica as dirty. A *flush* then proposes, persists and sends once for all
 //! of them.
 //!
+//! A [`replica::Replica`] is made of components, such as `Proposals`, `ShardClock` and `Snapshots`, and lends
+//! its fields to handles, such as `Admission` and `Wakeups`. The module [`replica`] lists them all.
+//!
 //! # Entry points
 //!
 //! - Requests: [`MultiRaft::write`], [`MultiRaft::read`], [`MultiRaft::begin_local_read`] and
@@ -87,6 +90,8 @@ mod shared;
 mod snapshot;
 mod startup;
 mod submit;
+#[cfg(test)]
+mod tests;
 mod tick;
 mod values;
 

@@ -6,32 +6,63 @@
 //! the leadership is confirmed. A read that follows a write of its own forwarding
 //! session waits for that write.
 //!
+//! # Components
+//!
+//! [`Replica`] keeps the steps that propose or apply, because those steps can change anything. All other
+//! logic belongs to a component. No component calls back into the replica: a component returns what the
+//! replica must do next.
+//!
+//! | component | owns |
+//! |---|---|
+//! | `Proposals` | the open batch and the entries in flight, with their waiters, placed reads and memory |
+//! | `ShardClock` | the group's time, a new leader's wait for its clock, and steps back |
+//! | `Sessions` | the gateways' forwarding sessions |
+//! | `TxnState` | the participant of two-phase commit, and the commands that wait for locks |
+//! | `WaitQueue`, `ReadQueue` | a leader's blocked commands, and a follower's waiting reads |
+//! | `Snapshots` | the newest snapshot, and its creation, installation and repair |
+//! | `ReplicaValues` | the loads of cold values, and the unreadable values |
+//! | `SplitState` | the progress of a split |
+//! | `IndexProbes`, `Lag` | the followers' search indexes, and the recent commits |
+//! | `Backlog` | the applied entries that a continuous backup may lack |
+//!
+//! A *handle* borrows a few of the replica's fields for one call.
+//!
+//! | handle | job | may change |
+//! |---|---|---|
+//! | `Admission` | checks an operation before it is proposed | `Proposals` |
+//! | `LockView` | tells whether a lock blocks an operation | nothing |
+//! | `Members` | plans changes of the membership | nothing |
+//! | `Succession` | chooses the next leader | `IndexProbes` |
+//! | `Wakeups` | registers and wakes blocked commands | `WaitQueue` |
+//! | `Follower` | executes reads at a granted point | `ReadQueue`, the keys' access records |
+//! | `ValueLoader` | loads cold values | `ReplicaValues`, the value cache, Raft's need for a snapshot |
+//! | `SnapshotStarter` | begins snapshots | `Snapshots`, the state machine's running snapshot |
+//!
+//! # Paths
+//!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
-//! reads, `participant` and `read_windows` serve cross-shard requests, and `wait_queue` and `wakeup` serve
-//! blocking commands. `time`, `expiry` and `membership` make the leader's own proposals. `upload` checks
-//! large writes, and `long_operations` moves slow operations off the engine's thread. `pause` and `backlog`
-//! serve backups, and `split` divides the shard.
+//! reads, and `participant` and `read_windows` serve cross-shard requests. `time`, `expiry` and `membership`
+//! make the leader's own proposals. `upload` checks large writes, and `long_operations` moves slow operations
+//! off the engine's thread. `pause` and `backlog` serve backups, and `split` divides the shard.
 
+use crate::follower_reads::queue::ReadQueue;
 use crate::forward::receiver::Sessions;
 use crate::memory::grants::grant;
 use crate::shared::Context;
 use crate::snapshot::Snapshots;
 use crate::tick::agenda::Position;
-use clock::ShardClock;
-use proposals::{Batch, Proposals};
-
 use base::codec::Encode;
 use base::{Core, Duration, Entry, GroupId, HardState, Index, Outbox, ReplicaId, Term, Time};
 use bytes::Bytes;
-
+use clock::ShardClock;
 use env::Env;
 use env::api::{Config, Level};
 use env::events::NodeEvent;
 use env::request::{Outcome, Request, Waiter};
 use env::wal::sync_policy;
 use participant::TxnState;
+use proposals::{Batch, Proposals};
 use raft::{Effect, Raft};
-
 use shard::StateMachine;
 use shard::op::{BatchReader, Op, RequestId, TimeChange, decode_op, encode_op};
 use shard::state_machine::crdt::CrdtOp;
@@ -113,7 +144,7 @@ pub struct Replica {
     /// The commands blocked on this group's keys, while this replica leads.
     pub(crate) wait_queue: WaitQueue,
     /// The reads that wait for a grant, while this replica is a follower.
-    pub(crate) read_queue: crate::follower_reads::queue::ReadQueue,
+    pub(crate) read_queue: ReadQueue,
     /// The newest snapshot, and the snapshots in progress.
     pub(crate) snapshots: Snapshots,
     pub(crate) values: crate::values::entries::ReplicaValues,
@@ -160,9 +191,9 @@ impl Replica {
             proposals: Proposals::new(group),
             unapplied: VecDeque::new(),
             sessions: Sessions::default(),
-            txns: TxnState::new(twophase::ParticipantConfig::new(group)),
+            txns: TxnState::new(group, Default::default()),
             wait_queue: WaitQueue::default(),
-            read_queue: Default::default(),
+            read_queue: ReadQueue::new(group),
             snapshots: Snapshots::new(group),
             values: Default::default(),
             split: Default::default(),
@@ -278,7 +309,6 @@ impl Replica {
         if self.proposals.open_count() == 1 {
             cx.shared.dirty.push(self.group);
         }
-
         // Group commit counts only operations with a waiter: unlike a client, a remote delta doesn't send
         // more when it is answered.
         if waiter != Waiter::None {
@@ -492,7 +522,8 @@ impl Replica {
     }
 }
 
-/// Whether this replica belongs to a shard, that is, to neither the meta group nor the local group.
+/// Whether the replica of `group` with this consensus state belongs to a shard.
+#[inline]
 pub(crate) fn is_shard(group: GroupId, raft: &Raft) -> bool {
     !group.is_meta() && !raft.id().is_local()
 }

@@ -1,6 +1,6 @@
 //! Snapshots. They are created in `create`, fetched from a peer and installed in `fetch` and `install`,
 //! loaded from disk in `load`, repaired in `repair`, and kept for readers in `export` and `backup`. This
-//! module holds their state and schedules their creation.
+//! module holds a replica's `Snapshots`, and schedules their creation.
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;

@@ -71,13 +71,8 @@ impl MultiRaft {
             } else if replica.locks().blocks_write(op) {
                 let mut bytes = Vec::new();
                 encode_op(&mut bytes, op);
-                replica.txns.park(
-                    replica.group,
-                    &replica.machine,
-                    &mut self.shared.context(io),
-                    waiter,
-                    Request::Write(bytes.into()),
-                );
+                let cx = &mut self.shared.context(io);
+                replica.txns.park(&replica.machine, cx, waiter, Request::Write(bytes.into()));
             } else {
                 replica.write(&mut self.shared.context(io), waiter, op);
             }

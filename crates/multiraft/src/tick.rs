@@ -12,10 +12,6 @@ mod reclaim;
 /// The interval at which a replacement for a lost replica is requested.
 const REPLACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A link must have been up for this long before leadership is transferred over it, so that a node that has
-/// just returned isn't loaded at once.
-const LINK_UPTIME_MIN: Duration = Duration::from_millis(500);
-
 /// The state that one tick leaves for the next.
 #[derive(Debug, Default)]
 pub(crate) struct Ticks {
@@ -115,12 +111,7 @@ impl MultiRaft {
                 if !is_splitting {
                     replica.tick_membership(&mut self.shared.context(io), wanted, needs_removed);
                 }
-                replica.tick_leadership(
-                    &mut self.shared.context(io),
-                    preferred,
-                    LINK_UPTIME_MIN,
-                    &rebuilding,
-                );
+                replica.tick_leadership(&mut self.shared.context(io), preferred, &rebuilding);
             }
         }
     }

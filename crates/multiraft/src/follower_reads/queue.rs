@@ -33,6 +33,7 @@ const REPLY_BUFFER_BYTES_MAX: usize = 1 << 20;
 /// One replica's waiting reads.
 #[derive(Debug, Default)]
 pub(crate) struct ReadQueue {
+    group: GroupId,
     batches: VecDeque<Batch>,
     /// The last grant whose point the replica has reached.
     pub(super) reached: Option<Granted>,
@@ -76,6 +77,10 @@ pub(super) struct Granted {
 }
 
 impl ReadQueue {
+    pub(crate) fn new(group: GroupId) -> Self {
+        Self { group, ..Self::default() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
@@ -107,10 +112,10 @@ impl ReadQueue {
     }
 
     /// Closes the open batch, and records the request for its grant.
-    pub(super) fn close_batch(&mut self, group: GroupId, cx: &mut Context, request: SentRequest) {
+    pub(super) fn close_batch(&mut self, cx: &mut Context, request: SentRequest) {
         if let Some(batch @ Batch { state: BatchState::Open, .. }) = self.batches.back_mut() {
             batch.state = BatchState::Requested(request);
-            batch.trace(cx.env, &cx.shared.follower_reads.cuts, group, Kind::Asked, request.leader);
+            batch.trace(cx.env, &cx.shared.follower_reads.cuts, self.group, Kind::Asked, request.leader);
         }
     }
 
@@ -118,7 +123,6 @@ impl ReadQueue {
     /// cut.
     pub(super) fn record_grant(
         &mut self,
-        group: GroupId,
         cx: &mut Context,
         number: u64,
         point: Option<Point>,
@@ -132,19 +136,14 @@ impl ReadQueue {
             let grant = point.map(|point| Granted { request, point, arrived_at: cx.env.now() });
             batch.state = grant.map_or(BatchState::Refused, BatchState::Granted);
             batch.parts.iter().for_each(|part| *parts.entry(part.cut).or_default() += 1);
-            batch.trace(cx.env, &cx.shared.follower_reads.cuts, group, Kind::Replied, request.leader);
+            batch.trace(cx.env, &cx.shared.follower_reads.cuts, self.group, Kind::Replied, request.leader);
         }
     }
 
-    pub(super) fn forward_reads_of(
-        &mut self,
-        group: GroupId,
-        cx: &mut Context,
-        clients: &BTreeSet<ClientId>,
-    ) {
+    pub(super) fn forward_reads_of(&mut self, cx: &mut Context, clients: &BTreeSet<ClientId>) {
         for Batch { reads, queries, .. } in &mut self.batches {
             for (ticket, range) in reads.extract_if(.., |(ticket, _)| clients.contains(&ticket.client())) {
-                forward(cx, group, ticket, &queries[range]);
+                forward(cx, self.group, ticket, &queries[range]);
             }
         }
     }
@@ -223,7 +222,7 @@ impl Follower<'_> {
             }
         }
         if !forwarded.is_empty() {
-            self.read_queue.forward_reads_of(self.group, cx, &forwarded);
+            self.read_queue.forward_reads_of(cx, &forwarded);
         }
         parts.into_iter().for_each(|part| self.end_part(cx, part, grant.map(|it| it.point)));
         self.end_reads(cx.env, cx.shared);
@@ -294,7 +293,7 @@ fn forward(cx: &mut Context, group: GroupId, ticket: ReplyTicket, query: &[u8]) 
 /// in the way.
 #[inline]
 pub(super) fn permits_read(machine: &StateMachine, shared: &Shared, op: &Op<'_>, point: &Point) -> bool {
-    let (machine, bugs) = (machine, machine.bugs().reads);
+    let bugs = machine.bugs().reads;
     let needs_leader = |read: &Invocation<'_>| {
         let is_popped =
             matches!(read.spec.group, Group::List | Group::SortedSet | Group::Geo | Group::Stream);
@@ -307,4 +306,24 @@ pub(super) fn permits_read(machine: &StateMachine, shared: &Shared, op: &Op<'_>,
             || machine.routing_error(op).is_none()
             || base::bug!(bugs.ignores_routing))
         && !op.commands().iter().any(needs_leader)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode};
+
+    #[test]
+    fn refusal_covers_earlier_requests_but_no_later_ones() {
+        let (mut queue, mut node) = (ReadQueue::new(GROUP), TestNode::new());
+        for number in 0..3 {
+            assert!(queue.open_batch(&node.env).1, "a batch takes no reads once its request is sent");
+            let request =
+                SentRequest { number, leader: NodeId(2), sent_at: Time::ZERO, epoch: MappingEpoch::FIRST };
+            queue.close_batch(&mut node.context(), request);
+        }
+        queue.record_grant(&mut node.context(), 1, None, &mut BTreeMap::new());
+        let refused = queue.batches.iter().map(|batch| matches!(batch.state, BatchState::Refused));
+        assert_eq!(Vec::from_iter(refused), [true, true, false]);
+    }
 }

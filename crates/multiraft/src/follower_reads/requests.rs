@@ -89,7 +89,7 @@ impl MultiRaft {
             let request = SentRequest { number, leader, sent_at: now, epoch: self.view.swaps.epoch() };
             for group in &groups {
                 if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
-                    replica.read_queue.close_batch(replica.group, &mut self.shared.context(io), request);
+                    replica.read_queue.close_batch(&mut self.shared.context(io), request);
                 }
             }
             let id = RequestId { incarnation: io.env.session().incarnation, number };
@@ -122,13 +122,7 @@ impl MultiRaft {
         for (group, point) in &points {
             if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
             {
-                replica.read_queue.record_grant(
-                    replica.group,
-                    &mut self.shared.context(io),
-                    id.number,
-                    *point,
-                    &mut parts,
-                );
+                replica.read_queue.record_grant(&mut self.shared.context(io), id.number, *point, &mut parts);
             }
         }
         self.shared.follower_reads.cuts.check_grant(io.env, parts, self.view.as_of >= catalog);

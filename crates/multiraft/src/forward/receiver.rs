@@ -468,3 +468,20 @@ fn must_wait(machine: &mut StateMachine, env: &Env, request: &ForwardRequest) ->
     }
     waits
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, empty_shard};
+
+    #[test]
+    fn restarted_gateway_replaces_its_session() {
+        let (mut sessions, mut node, machine) = (Sessions::default(), TestNode::new(), empty_shard());
+        let [old, new] = [1, 2].map(|incarnation| SessionId { node: NodeId(2), incarnation });
+        assert!(sessions.open(&machine, old));
+        sessions.requeue_read(&mut node.context(), GROUP, old, 1, Bytes::new());
+        assert!(sessions.open(&machine, old) && sessions.has_queued_requests(NodeId(2)));
+        assert!(sessions.open(&machine, new) && !sessions.has_queued_requests(NodeId(2)));
+        assert!(!sessions.open(&machine, old));
+    }
+}

@@ -1,90 +1,14 @@
 use super::lock_retries::LOCK_BACKOFF;
-use super::{Forwarder, ID_BITS, RESEND_AFTER, RETRY_BACKOFF, WINDOW_BYTES};
-use crate::peers::leaders::LeaderHint;
-use crate::shared::{Context, Shared};
-use base::{GroupId, NodeId, SessionId, Time, UnixMillis};
+use super::{Forwarder, ID_BITS, RESEND_AFTER, RETRY_BACKOFF, SENT_BYTES_MAX};
+use crate::tests::{GROUP, TestNode};
+use base::{NodeId, Time};
 use bytes::Bytes;
-use env::api::{ClientId, Config};
-use env::request::{ConnectionId, Outcome, ReplyTicket, Request, Waiter};
-use env::{Env, ReplySink};
+use env::request::{Outcome, Request, Waiter};
 use shard::errors::RequestError;
-
-const GROUP: GroupId = GroupId(1);
 
 const LEADER: NodeId = NodeId(2);
 
-/// A forwarder's surroundings, with clients that collect their replies.
-struct Gateway {
-    env: Env,
-    shared: Shared,
-    clients: Clients,
-}
-
-/// The replies to all commands, in the order of the commands.
-#[derive(Default)]
-struct Clients(Vec<Option<String>>);
-
-impl ReplySink for Clients {
-    fn record_cold_values(&mut self, _: ReplyTicket) {}
-
-    fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
-        self.0[ticket.sequence() as usize].get_or_insert_with(|| String::from_utf8_lossy(reply).into_owned());
-    }
-
-    fn unsent_bytes(&self, _: ReplyTicket) -> usize {
-        0
-    }
-
-    fn confirm_replies(&mut self, _: ReplyTicket) {}
-
-    fn repeat_reads(&mut self, _: ReplyTicket) {}
-
-    fn release_share(&mut self, _: ReplyTicket) {}
-
-    fn suspend(&mut self, _: ReplyTicket) {}
-
-    fn record_forwarded(&mut self, _: ReplyTicket, _: GroupId) {}
-
-    fn is_suspended(&self, _: ReplyTicket) -> bool {
-        false
-    }
-
-    fn is_connected(&self, _: ReplyTicket) -> bool {
-        true
-    }
-}
-
-impl Gateway {
-    fn new() -> Self {
-        let session = SessionId { node: NodeId(1), incarnation: 1 };
-        let env = Env::new(Config::default(), session, Time::from_millis(1), UnixMillis(1));
-        let shared = Shared { leaders: vec![LeaderHint::default(); 2], ..Shared::default() };
-        Self { env, shared, clients: Clients::default() }
-    }
-
-    fn context(&mut self) -> Context<'_> {
-        Context { env: &mut self.env, replies: &mut self.clients, shared: &mut self.shared }
-    }
-
-    /// The waiter for a client's next command.
-    fn command_of(&mut self, client: u32) -> Waiter {
-        let sequence = self.clients.0.len() as u64;
-        self.clients.0.push(None);
-        Waiter::Client(ReplyTicket::new(
-            ConnectionId::new(client),
-            ClientId(client.into()),
-            sequence,
-            self.env.now(),
-        ))
-    }
-
-    /// The replies up to the first that is missing.
-    fn output(&self) -> String {
-        self.clients.0.iter().map_while(Option::as_deref).collect()
-    }
-}
-
-fn read(node: &mut Gateway, forwarder: &mut Forwarder, client: u32) {
+fn read(node: &mut TestNode, forwarder: &mut Forwarder, client: u32) {
     let waiter = node.command_of(client);
     forwarder.push(waiter, Request::Read(Bytes::from_static(b"GET")), node.env.now());
 }
@@ -94,7 +18,7 @@ fn read(node: &mut Gateway, forwarder: &mut Forwarder, client: u32) {
 #[test]
 fn read_is_not_resent_after_a_later_read_was_answered() {
     let _mark = base::marks::expect("read_overtaken");
-    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+    let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
     let (one, other) = (1, 2);
     read(&mut node, &mut forwarder, one);
     read(&mut node, &mut forwarder, other);
@@ -110,7 +34,7 @@ fn read_is_not_resent_after_a_later_read_was_answered() {
 #[test]
 fn a_new_leader_waits_only_for_a_started_read_that_cannot_be_resent() {
     for (second_client, resent) in [(1, 0), (2, 1)] {
-        let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+        let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
         read(&mut node, &mut forwarder, 1);
         read(&mut node, &mut forwarder, second_client);
         forwarder.poll_requests(&mut node.context(), Some(LEADER));
@@ -122,7 +46,7 @@ fn a_new_leader_waits_only_for_a_started_read_that_cannot_be_resent() {
 
 #[test]
 fn a_started_read_gets_back_only_the_time_that_it_has_queued_at_its_leader() {
-    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+    let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
     (1..=2).for_each(|client| read(&mut node, &mut forwarder, client));
     node.env.set_now(Time::from_millis(2_000));
     forwarder.poll_requests(&mut node.context(), Some(LEADER));
@@ -139,7 +63,7 @@ fn a_started_read_gets_back_only_the_time_that_it_has_queued_at_its_leader() {
 #[test]
 fn resent_read_is_rejected_if_it_starts_after_a_later_one() {
     for (starts, first_reply) in [([1, 2], ":1"), ([2, 1], "-TRYAGAIN")] {
-        let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+        let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
         read(&mut node, &mut forwarder, 1);
         read(&mut node, &mut forwarder, 1);
         forwarder.poll_requests(&mut node.context(), Some(LEADER));
@@ -154,17 +78,17 @@ fn resent_read_is_rejected_if_it_starts_after_a_later_one() {
     }
 }
 
-/// Without a window, a pipeline of 600 values of 1 MiB (as in ioredis's tests) fills the links, heartbeats
+/// Without a limit, a pipeline of 600 values of 1 MiB (as in ioredis's tests) fills the links, heartbeats
 /// queue behind it, and a healthy cluster replies NOQUORUM.
 #[test]
-fn send_window_limits_bytes_in_flight() {
-    let _mark = base::marks::expect("forwarding_window_full");
-    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
-    let half = Bytes::from(vec![0; WINDOW_BYTES / 2]);
+fn bytes_in_flight_are_limited() {
+    let _mark = base::marks::expect("forwarding_limit_reached");
+    let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
+    let half = Bytes::from(vec![0; SENT_BYTES_MAX / 2]);
     for _ in 0..5 {
         forwarder.push(Waiter::None, Request::Write(half.clone()), node.env.now());
     }
-    let due = |forwarder: &mut Forwarder, node: &mut Gateway| -> Vec<u64> {
+    let due = |forwarder: &mut Forwarder, node: &mut TestNode| -> Vec<u64> {
         forwarder.poll_requests(&mut node.context(), Some(LEADER)).iter().map(|request| request.id).collect()
     };
     assert_eq!(due(&mut forwarder, &mut node), [1, 2]);
@@ -173,12 +97,12 @@ fn send_window_limits_bytes_in_flight() {
     assert_eq!(due(&mut forwarder, &mut node), [3]);
     forwarder.handle_link_down(LEADER);
     assert_eq!(due(&mut forwarder, &mut node), [2, 3], "as much is sent again as was under way");
-    forwarder.push(Waiter::None, Request::Write(Bytes::from(vec![0; 3 * WINDOW_BYTES])), node.env.now());
+    forwarder.push(Waiter::None, Request::Write(Bytes::from(vec![0; 3 * SENT_BYTES_MAX])), node.env.now());
     for answered in 2..=5 {
         forwarder.handle_reply(&mut node.context(), LEADER, answered, Outcome::Done(Bytes::new()));
         due(&mut forwarder, &mut node);
     }
-    assert_eq!(forwarder.sent, 1, "what is longer than the window goes alone");
+    assert_eq!(forwarder.sent, 1, "what is longer than the limit goes alone");
 }
 
 /// Of three writes, the second is rejected, so the third is out of order, and the first can't be proposed for
@@ -186,7 +110,7 @@ fn send_window_limits_bytes_in_flight() {
 /// time passes.
 #[test]
 fn not_leader_reply_is_not_retried_immediately() {
-    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+    let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
     for _ in 0..3 {
         forwarder.push(Waiter::None, Request::Write(Bytes::from_static(b"SET")), node.env.now());
     }
@@ -207,8 +131,8 @@ fn not_leader_reply_is_not_retried_immediately() {
 }
 
 /// Two reads of one client, sent to the leader.
-fn pipeline() -> (Gateway, Forwarder) {
-    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+fn pipeline() -> (TestNode, Forwarder) {
+    let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
     let client = 1;
     (0..2).for_each(|_| read(&mut node, &mut forwarder, client));
     assert_eq!(forwarder.poll_requests(&mut node.context(), Some(LEADER)).len(), 2);
@@ -216,8 +140,8 @@ fn pipeline() -> (Gateway, Forwarder) {
 }
 
 /// A write and then a read of one client, sent to the leader.
-fn write_and_read() -> (Gateway, Forwarder) {
-    let (mut node, mut forwarder) = (Gateway::new(), Forwarder::new(GROUP));
+fn write_and_read() -> (TestNode, Forwarder) {
+    let (mut node, mut forwarder) = (TestNode::new(), Forwarder::new(GROUP));
     let client = 1;
     let writer = node.command_of(client);
     forwarder.push(writer, Request::Write(Bytes::from_static(b"SET")), node.env.now());
@@ -313,7 +237,7 @@ fn read_after_a_completed_write_ignores_older_replies() {
 
 #[test]
 fn long_read_of_the_local_replica_may_end_after_a_later_one() {
-    let (mut node, mut forwarder, me) = (Gateway::new(), Forwarder::new(GROUP), NodeId(1));
+    let (mut node, mut forwarder, me) = (TestNode::new(), Forwarder::new(GROUP), NodeId(1));
     (0..2).for_each(|_| read(&mut node, &mut forwarder, 1));
     forwarder.poll_requests(&mut node.context(), Some(me));
     forwarder.handle_reply(&mut node.context(), me, 2, done("+short\r\n"));

@@ -21,10 +21,9 @@ use shard::StateMachine;
 use shard::op::Op;
 use shard::state_machine::State;
 use storage::Op as DiskOp;
-use twophase::ParticipantConfig;
 
 /// At most this many bytes of entries, or one message, are in flight to a follower. All groups share one
-/// link, and this limit bounds the link's backlog. The forwarder's `WINDOW_BYTES` has the same purpose.
+/// link, and this limit bounds the link's backlog. The forwarder's `SENT_BYTES_MAX` has the same purpose.
 const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
 impl MultiRaft {
@@ -51,10 +50,7 @@ impl MultiRaft {
         }
         let group = replica.group;
         replica.machine.set_bugs(env.config().bugs);
-        replica.txns = TxnState::new(ParticipantConfig {
-            bugs: env.config().bugs.twophase,
-            ..ParticipantConfig::new(replica.group)
-        });
+        replica.txns = TxnState::new(group, env.config().bugs.twophase);
         self.ensure_group(env, group);
         self.record_generation(group, replica.id().generation);
         self.replicas[group.0 as usize] = ReplicaState::Active(Box::new(replica));

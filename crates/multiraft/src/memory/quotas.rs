@@ -63,7 +63,7 @@ impl Quotas {
 
 impl Memory {
     /// The bytes of writes to a database that each of `gateways` nodes may have in flight, if a limit applies
-    /// to the database. No leader knows what the other leaders are proposing, so this window bounds the
+    /// to the database. No leader knows what the other leaders are proposing, so this budget bounds the
     /// overshoot.
     pub fn write_window(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
         let concerned = self.quotas.all.iter().filter(|it| self.counts_for(it.limit, database));
@@ -75,8 +75,8 @@ impl Memory {
     /// The part of `write_window` that the operations pending at this node's leaders leave, but at least a
     /// quarter.
     pub fn write_window_left(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
-        let window = self.write_window(database, gateways)?;
-        Some(window.saturating_sub(self.pending_growth).max(window / 4))
+        let budget = self.write_window(database, gateways)?;
+        Some(budget.saturating_sub(self.pending_growth).max(budget / 4))
     }
 
     /// Whether a node is at `maxmemory`, and none of its keys may be evicted.

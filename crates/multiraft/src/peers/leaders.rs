@@ -94,12 +94,12 @@ impl MultiRaft {
     /// The number of nodes on whose disks every acknowledged write is guaranteed to be: the smallest quorum
     /// of any shard. For a shard without a local replica, the quorum size comes from its leader's report.
     pub fn guaranteed_disks(&self) -> usize {
-        let majority = |group: &GroupId| {
+        let quorum = |group: &GroupId| {
             let replica = self.replica(*group);
             let reported = self.shared.leaders[group.0 as usize].majority;
             replica.map(|replica| majority(&replica.raft)).or(reported).unwrap_or(1) as usize
         };
-        self.view.shards.iter().map(majority).min().unwrap_or(0)
+        self.view.shards.iter().map(quorum).min().unwrap_or(0)
     }
 
     /// The number of other nodes that are guaranteed to have every acknowledged write of this database.

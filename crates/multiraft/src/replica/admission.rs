@@ -11,7 +11,7 @@ use crate::memory::offset_bytes;
 use crate::shared::{Context, Shared};
 use crate::values::entries::ReplicaValues;
 use base::database::Database;
-use base::meter::Overdraft;
+use base::meter::{Allowance, Overdraft};
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
@@ -113,15 +113,17 @@ impl Admission<'_> {
         self.admit(cx, &op)
     }
 
+    fn least_allowance(&self, cx: &Context) -> Option<Allowance> {
+        least_allowance(self.group, self.raft, self.machine, cx)
+    }
+
     /// Checks that a flush of an available database fits into memory. A flush leaves a baseline for each
     /// counter that another node has incremented, and a baseline takes more memory than its counter, on every
     /// node.
     pub(super) fn check_flushes(&self, cx: &Context, op: &Op<'_>) -> Result<(), RequestError> {
         let Some((store, keyspace)) = self.machine.crdt_parts() else { return Ok(()) };
         let mut flushes = op.commands().iter().filter(|command| command.is_flush()).peekable();
-        let Some(least) =
-            flushes.peek().and_then(|_| least_allowance(self.group, self.raft, self.machine, cx))
-        else {
+        let Some(least) = flushes.peek().and_then(|_| self.least_allowance(cx)) else {
             return Ok(());
         };
         let databases = flushes.flat_map(|flush| match flush.spec.id {
@@ -141,13 +143,7 @@ impl Admission<'_> {
     /// it would grant to the commands of one entry.
     pub(super) fn check_deltas(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
-        let Some(least) = self
-            .raft
-            .id()
-            .is_local()
-            .then(|| least_allowance(self.group, self.raft, self.machine, cx))
-            .flatten()
-        else {
+        let Some(least) = self.raft.id().is_local().then(|| self.least_allowance(cx)).flatten() else {
             return Ok(0);
         };
         let bytes = writes.resent_bytes(|database, key| stored_bytes(self.machine, database, key));
@@ -166,7 +162,7 @@ impl Admission<'_> {
     pub(super) fn check_exempt(&self, cx: &Context, op: &Op<'_>) -> Result<u64, RequestError> {
         self.check_fixed_values(cx, op)?;
         let Op::Transaction(Transaction { write_set: Some(writes), .. }) = op else { return Ok(0) };
-        let Some(allowance) = least_allowance(self.group, self.raft, self.machine, cx) else { return Ok(0) };
+        let Some(allowance) = self.least_allowance(cx) else { return Ok(0) };
         let bytes = writes.stored_bytes().saturating_add(computed_bytes(self.machine, op));
         check_growth(bytes, allowance.growth_bytes)
             .inspect_err(|_| base::mark!("exempt_write_set_refused"))?;
@@ -178,14 +174,7 @@ impl Admission<'_> {
     /// that a command which doesn't fit fails alone and evicts nothing.
     pub(crate) fn unmetered_gap_bytes(&mut self, cx: &Context, op: &Op<'_>) -> u64 {
         let bytes = gap_bytes(self.machine, op);
-        if bytes > 0
-            && cx.shared.may_grant(cx.env)
-            && least_allowance(self.group, self.raft, self.machine, cx).is_some()
-        {
-            0
-        } else {
-            bytes
-        }
+        if bytes > 0 && cx.shared.may_grant(cx.env) && self.least_allowance(cx).is_some() { 0 } else { bytes }
     }
 
     /// Records that the next operation removes each of `keys` that has expired entirely.

@@ -70,12 +70,8 @@ impl Replica {
                 break;
             }
             let Batch { waiters, reads, barriers, .. } = self.proposals.take(cx, &entry);
-            has_events |= listen_for_events(
-                &mut self.machine,
-                cx,
-                !waiters.is_empty(),
-                leader_term == Some(entry.term),
-            );
+            let leads_its_term = leader_term == Some(entry.term);
+            has_events |= listen_for_events(&mut self.machine, cx, !waiters.is_empty(), leads_its_term);
             if cx.env.tracer().is_on() {
                 cx.env.trace_committed(self.group, entry.index);
             }
@@ -90,7 +86,7 @@ impl Replica {
                 Payload::Config(_) => self.machine.skip(entry.index),
                 Payload::Command(batch) => self.apply_batch(cx, entry.index, batch, &waiters, reads),
             }
-            if leader_term != Some(entry.term) {
+            if !leads_its_term {
                 self.machine.limit_replayed_deltas();
             }
             self.clock.finish_step_back(&self.machine, cx.env);

@@ -103,7 +103,7 @@ impl ShardClock {
         true
     }
 
-    /// Schedules the attempts to step back while the time `is_ahead`. Returns whether a step must be proposed.
+    /// Schedules the attempts to step back while the time `is_ahead`. Returns whether a step is due.
     pub(super) fn poll_step_back(&mut self, machine: &StateMachine, env: &Env, is_ahead: bool) -> bool {
         if !is_ahead || !env.clock_agreement().agree {
             self.step_back.due_at = None;
@@ -237,4 +237,46 @@ impl ShardClock {
 /// Whether a recorded jump accounts for the distance to the clock. If not, the clocks may be behind.
 pub(super) fn has_jumped_past_clock(machine: &StateMachine, env: &Env) -> bool {
     machine.time_floor() <= env.agreed_wall()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, empty_shard, id, leader};
+
+    #[test]
+    fn skewed_clock_does_not_advance_the_time_of_a_shard() {
+        let (mut clock, mut node) = (ShardClock::new(GROUP, id(1)), TestNode::new());
+        let before = clock.time(&node.env);
+        clock.advance(before);
+        node.wait_ms(500);
+        assert_eq!(clock.time(&node.env), before.plus(500));
+        node.env.set_clock_skewed(true);
+        assert_eq!(clock.time(&node.env), before);
+    }
+
+    #[test]
+    fn leader_serves_only_after_it_has_taken_over() {
+        let (mut clock, mut node, raft, machine) =
+            (ShardClock::new(GROUP, id(1)), TestNode::new(), leader(), empty_shard());
+        clock.take_over(&machine, &mut node.env);
+        clock.cancel_take_over();
+        assert!(!clock.poll_take_over(&raft, &machine, node.env.now()) && !clock.is_serving(&raft));
+        clock.take_over(&machine, &mut node.env);
+        assert!(clock.poll_take_over(&raft, &machine, node.env.now()) && clock.is_serving(&raft));
+    }
+
+    #[test]
+    fn step_back_lasts_until_its_entry_is_applied() {
+        let (mut clock, mut node, mut machine) =
+            (ShardClock::new(GROUP, id(1)), TestNode::new(), empty_shard());
+        clock.advance(UnixMillis(900));
+        clock.set_back(UnixMillis(100), Some(Index(1)));
+        clock.finish_step_back(&machine, &mut node.env);
+        assert!(clock.is_rewinding(&machine) && !clock.may_expire(&machine, &node.env));
+        machine.apply_empty(Index(1));
+        clock.finish_step_back(&machine, &mut node.env);
+        assert!(clock.may_expire(&machine, &node.env));
+        assert_eq!(clock.time(&node.env), UnixMillis(100));
+    }
 }

@@ -45,11 +45,8 @@ impl Replica {
             self.proposals.meter(op, self.id().is_local());
         }
         let values = &cx.shared.values;
-        if may_read_revision(op)
-            || values.is_used_anywhere()
-                && values
-                    .fills_entry(self.proposals.add_cold_bytes(needed_values(&self.machine, op, false).1))
-        {
+        let mut cold_bytes = || self.proposals.add_cold_bytes(needed_values(&self.machine, op, false).1);
+        if may_read_revision(op) || values.is_used_anywhere() && values.fills_entry(cold_bytes()) {
             self.proposals.set_batch_end(BatchEnd::Due);
         }
     }

@@ -33,8 +33,8 @@ pub(super) fn probes_indexes(env: &Env) -> bool {
 }
 
 impl IndexProbes {
-    /// Whether the last answer of `node`, whose link came up at `up_since`, has all `ids`. Sends `question`, at
-    /// most once in `PROBE_INTERVAL`.
+    /// Whether the last answer of `node`, whose link came up at `up_since`, has all `ids`. Sends `question`,
+    /// at most once in `PROBE_INTERVAL`.
     fn poll(
         &mut self,
         env: &mut Env,
@@ -97,4 +97,23 @@ pub(crate) fn handle_index_probe(
 ) {
     let ids = machine.indexes().complete().filter(|_| machine.applied() >= probe.applied_min);
     env.send(from, &PeerMessage::BuiltIndexes(BuiltIndexes { group, ids: ids.collect() }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode};
+
+    #[test]
+    fn answer_counts_only_until_the_link_comes_up_again() {
+        let (mut probes, mut node, peer) = (IndexProbes::default(), TestNode::new(), NodeId(2));
+        let question = || IndexProbe { group: GROUP, applied_min: Index(1) };
+        assert_eq!(probes.poll(&mut node.env, (peer, Time::ZERO), question(), &[7]), None);
+        probes.handle_answer(node.env.now(), peer, BuiltIndexes { group: GROUP, ids: vec![7] });
+        assert_eq!(probes.poll(&mut node.env, (peer, Time::ZERO), question(), &[7]), Some(true));
+        assert_eq!(probes.poll(&mut node.env, (peer, Time::ZERO), question(), &[7, 8]), Some(false));
+        node.wait_ms(10);
+        let up_since = node.env.now();
+        assert_eq!(probes.poll(&mut node.env, (peer, up_since), question(), &[7]), None);
+    }
 }

@@ -72,3 +72,17 @@ impl Replica {
         self.raft.progress().filter(move |(_, progress)| progress.matched() < due).map(|(id, _)| id)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_is_late_a_second_after_its_commit_unless_it_is_applied() {
+        let (mut lag, raft) = (Lag::default(), crate::tests::leader());
+        lag.record(&raft, Time::from_millis(1000), true);
+        assert!(!lag.applies_late(Index::ZERO, Time::from_millis(1900)));
+        assert!(lag.applies_late(Index::ZERO, Time::from_millis(2000)));
+        assert!(!lag.applies_late(raft.commit_index(), Time::from_millis(2000)));
+    }
+}

@@ -19,9 +19,9 @@ use shard::state_machine::ReadInput;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::{Progress, ReadId, Rejection, ReplyBody};
 
-/// The reply windows that may wait for one link. A gateway that knows the sizes keeps about one window in
+/// The reply budgets that may wait for one link. A gateway that knows the sizes keeps about one budget in
 /// flight, and shouldn't be refused.
-const WINDOWS_PER_LINK: u64 = 2;
+const BUDGETS_PER_LINK: u64 = 2;
 
 /// The number of large reads that a node remembers.
 const SERVED_READS_MAX: usize = 64;
@@ -90,11 +90,11 @@ pub(crate) fn input_of_part(
 
 /// Whether the results that wait for a read's gateway leave room for another result. Parts that are waiting
 /// for the disk count only if the new part `is_cold`, and so needs the disk too.
-fn has_room(cx: &Context, read: ReadId, window: u64, is_cold: bool) -> bool {
+fn has_room(cx: &Context, read: ReadId, budget: u64, is_cold: bool) -> bool {
     let (node, served) = (read.session.node, &cx.shared.served_reads);
     let queued = if is_cold { cx.shared.values.queued_part_bytes(node) } else { 0 };
     let unsent = served.unsent_bytes.get(&node).unwrap_or(&0) + queued;
-    cx.env.queued_reply_bytes(node) + unsent < WINDOWS_PER_LINK * window || served.results_of(read).is_some()
+    cx.env.queued_reply_bytes(node) + unsent < BUDGETS_PER_LINK * budget || served.results_of(read).is_some()
 }
 
 /// Whether a part belongs to a batch whose replies would be too large. The check needs no execution.
@@ -121,9 +121,9 @@ pub(super) fn refuse_read(
     query: &[u8],
 ) -> Option<ReplyBody> {
     // A request without `shards` has the format from before cluster version 26, which has no refusals.
-    let window = part.shards.and_then(|_| cx.env.reply_window_bytes())?;
+    let budget = part.shards.and_then(|_| cx.env.reply_window_bytes())?;
     let is_batch = lock_set::condition_of(query) == Some(CommitCondition::Batch);
-    if !is_batch && has_room(cx, part.read, window, true) {
+    if !is_batch && has_room(cx, part.read, budget, true) {
         return None;
     }
     let size = whole_size(machine, &Op::Transaction(lock_set::decode(query)?.1));
@@ -131,7 +131,7 @@ pub(super) fn refuse_read(
         base::mark!("oversized_read_refused");
         return part.reply(Progress::Failed(Bytes::from_static(BATCH_TOO_LARGE)));
     }
-    if !size.is_large(cx.env) || has_room(cx, part.read, window, size.is_cold) {
+    if !size.is_large(cx.env) || has_room(cx, part.read, budget, size.is_cold) {
         return None;
     }
     base::mark!("read_refused_for_lack_of_room");

@@ -9,7 +9,7 @@
 use super::Replica;
 use super::participant::TxnState;
 use crate::shared::Context;
-use base::{DatabaseId, Duration, GroupId, Time};
+use base::{DatabaseId, Duration, Time};
 use bytes::Bytes;
 use env::Env;
 use env::request::{Confirmation, Outcome, Request, Waiter};
@@ -159,19 +159,18 @@ impl TxnState {
     /// Parks a local command until locks are released.
     pub(crate) fn park(
         &mut self,
-        group: GroupId,
         machine: &StateMachine,
         cx: &mut Context,
         waiter: Waiter,
         request: Request,
     ) {
         if self.parked.len() >= PARKED_MAX {
-            cx.complete(group, waiter, Outcome::Rejected(RequestError::Locked));
+            cx.complete(self.group, waiter, Outcome::Rejected(RequestError::Locked));
             return;
         }
         base::mark!("a_command_waits_for_a_lock");
         if cx.env.tracer().is_on() {
-            cx.env.trace_for(&waiter, group, Kind::Waits, 0);
+            cx.env.trace_for(&waiter, self.group, Kind::Waits, 0);
         }
         cx.env.counters_mut().transactions.parked_total += 1;
         if let Waiter::Client(ticket) = waiter {
@@ -216,7 +215,7 @@ impl Replica {
                 Request::Write(op)
                     if decode_op(&mut &op[..]).is_ok_and(|op| self.locks().blocks_write(&op)) =>
                 {
-                    self.txns.park(self.group, &self.machine, cx, waiter, Request::Write(op))
+                    self.txns.park(&self.machine, cx, waiter, Request::Write(op))
                 }
                 Request::Write(op) => self.write_encoded(cx, waiter, None, &op),
                 Request::Read(query) => self.read(cx, waiter, query, true, Confirmation::for_waiter(&waiter)),
@@ -277,5 +276,22 @@ fn visit_write_locks(
             machine.uploads().operation(*id).is_some_and(|op| lock_set::visit_locks(&op, visit))
         }
         op => lock_set::visit_locks(op, visit),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, empty_shard};
+
+    #[test]
+    fn commands_beyond_the_limit_are_rejected_instead_of_parked() {
+        let (mut txns, mut node, machine) =
+            (TxnState::new(GROUP, Default::default()), TestNode::new(), empty_shard());
+        for _ in 0..=PARKED_MAX {
+            txns.park(&machine, &mut node.context(), Waiter::StartupBarrier, Request::Read(Bytes::new()));
+        }
+        assert_eq!(txns.parked(), PARKED_MAX);
+        assert!(matches!(node.outcomes()[..], [(_, Outcome::Rejected(RequestError::Locked))]));
     }
 }

@@ -160,11 +160,11 @@ impl Replica {
 
     /// The voters of `wanted` that the group has yet to get.
     pub fn missing_voters<'a>(&'a self, wanted: &'a Placement) -> impl Iterator<Item = &'a ReplicaId> {
-        let voters = &self.raft.membership().voters;
+        let (voters, members) = (&self.raft.membership().voters, self.members());
         wanted
             .replicas
             .iter()
-            .filter(|voter| !voters.contains(voter) && !self.members().stays_sole_voter(wanted))
+            .filter(move |voter| !voters.contains(voter) && !members.stays_sole_voter(wanted))
     }
 
     /// Whether `wanted` asks nothing of this replica.
@@ -231,4 +231,27 @@ fn change(steps: Vec<ConfigStep>) -> ConfigChange {
 /// The size of a quorum.
 pub(crate) fn majority(raft: &Raft) -> u32 {
     raft.membership().voters.len() as u32 / 2 + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, follower, id};
+
+    fn next_steps(raft: &Raft, voters: &[u32]) -> Option<Vec<ConfigStep>> {
+        let wanted = Placement { replicas: voters.iter().copied().map(id).collect(), learners: Vec::new() };
+        Some(Members { group: GROUP, raft }.next_change(&TestNode::new().env, &wanted, false)?.steps)
+    }
+
+    #[test]
+    fn new_voter_joins_as_a_learner_and_stays_one_until_it_has_caught_up() {
+        assert_eq!(next_steps(&follower(&[1], &[]), &[1, 2]), Some(vec![ConfigStep::AddLearner(id(2))]));
+        assert_eq!(next_steps(&follower(&[1], &[2]), &[1, 2]), None);
+    }
+
+    #[test]
+    fn unwanted_voter_is_demoted_before_it_is_removed() {
+        assert_eq!(next_steps(&follower(&[1, 2], &[]), &[1]), Some(vec![ConfigStep::AddLearner(id(2))]));
+        assert_eq!(next_steps(&follower(&[1], &[2]), &[1]), Some(vec![ConfigStep::Remove(id(2))]));
+    }
 }

@@ -31,6 +31,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// A replica's state for cross-shard transactions.
 #[derive(Debug)]
 pub struct TxnState {
+    pub(super) group: GroupId,
     /// The protocol state, which is active while this replica leads.
     pub(crate) participant: Participant,
     effects: Outbox<Effect>,
@@ -39,7 +40,6 @@ pub struct TxnState {
     pub(crate) lock_free: bool,
     /// Local commands waiting for locks, in arrival order.
     pub(super) parked: VecDeque<Parked>,
-
     /// No leased window opens before this time.
     pub(super) embargo_until: Time,
 }
@@ -50,13 +50,14 @@ impl TxnState {
         self.participant.waiting()
     }
 
-    pub(crate) fn new(config: ParticipantConfig) -> Self {
+    /// Creates the state of a replica of `group`. The simulator injects known `bugs`.
+    pub(crate) fn new(group: GroupId, bugs: twophase::bugs::Bugs) -> Self {
         Self {
-            participant: Participant::new(config),
+            group,
+            participant: Participant::new(ParticipantConfig { bugs, ..ParticipantConfig::new(group) }),
             effects: Outbox::new(),
             lock_free: true,
             parked: VecDeque::new(),
-
             embargo_until: Time::ZERO,
         }
     }

@@ -18,10 +18,14 @@ use env::Env;
 use env::request::{Outcome, Waiter};
 use env::wire::relay::MESSAGE_TIMEOUT;
 use raft::Raft;
+use shard::StateMachine;
 use shard::lock_set::DatabaseKey;
 use shard::op::{BatchReader, BatchWriter, Op, RequestId};
 use shard::spending::Grant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+#[cfg(test)]
+mod tests;
 
 /// Waiters' timeouts are checked only once the oldest proposal has been in flight for this long.
 const TIMEOUT_SCAN_AFTER: Duration = Duration::from_millis(100);
@@ -251,10 +255,10 @@ impl Proposals {
 
     // Reads and barriers.
 
-    /// Places a read after all pending operations and before any later operations. `overtakes` is a planted
-    /// bug, which places the read before the open batch.
-    pub(super) fn place_read(&mut self, read: Read, overtakes: bool) {
-        if self.has_open_batch() && !(overtakes && self.has_inflight()) {
+    /// Places a read after all pending operations and before any later operations.
+    pub(super) fn place_read(&mut self, machine: &StateMachine, read: Read) {
+        let overtakes = base::bug!(machine.bugs().read_overtakes_held_batch) && self.has_inflight();
+        if self.has_open_batch() && !overtakes {
             if self.open.end == BatchEnd::Open && queries_revision(&read.query) {
                 self.open.end = BatchEnd::Due;
             }

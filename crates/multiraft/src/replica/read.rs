@@ -111,13 +111,8 @@ impl Replica {
     /// Opens an entry with the present time, if a read would otherwise be placed behind an entry with an
     /// outdated time.
     fn renew_outdated_time(&mut self, cx: &mut Context) {
-        if !self.proposals.has_open_batch()
-            && self
-                .proposals
-                .times()
-                .next_back()
-                .is_some_and(|time| self.clock.is_outdated(&self.machine, cx.env, time))
-        {
+        let last = self.proposals.times().next_back().filter(|_| !self.proposals.has_open_batch());
+        if last.is_some_and(|time| self.clock.is_outdated(&self.machine, cx.env, time)) {
             base::mark!("read_renews_outdated_time");
             self.write(cx, Waiter::None, &Op::Tick);
         }
@@ -173,11 +168,10 @@ impl Replica {
         let comes_last = ordered || races_pop;
         // An earlier read of the same session that is still pending would see newer state than this read, and
         // may belong to the same client.
-        let earlier = read
-            .gateway()
-            .filter(|_| !comes_last)
-            .and_then(|gateway| self.proposals.last_placed_read(gateway));
+        let gateway = read.gateway().filter(|_| !comes_last);
+        let earlier = gateway.and_then(|gateway| self.proposals.last_placed_read(gateway));
         let is_placed = (comes_last || earlier.is_some()) && !self.is_idle();
+        let is_outdated = |time| self.clock.is_outdated(&self.machine, cx.env, time);
         if !self.is_serving() {
             cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
         } else if self.clock.lacks_time_for_reads(&self.machine, cx.env) {
@@ -186,11 +180,7 @@ impl Replica {
             self.handle_locked_read(cx, read);
         } else if let Some((entry, pos)) = earlier
             && !queries_revision(&read.query)
-            && !self
-                .proposals
-                .times()
-                .nth(entry)
-                .is_some_and(|time| self.clock.is_outdated(&self.machine, cx.env, time))
+            && !self.proposals.times().nth(entry).is_some_and(is_outdated)
         {
             // Place this read right after the session's earlier read, not after everything since. Otherwise
             // the reads of a busy session would wait for each other forever.
@@ -199,7 +189,7 @@ impl Replica {
         } else if is_placed {
             self.renew_outdated_time(cx);
             self.confirm_for(cx, &mut read);
-            self.proposals.place_read(read, base::bug!(self.machine.bugs().read_overtakes_held_batch));
+            self.proposals.place_read(&self.machine, read);
         } else {
             self.serve_read(cx, read);
         }
@@ -235,7 +225,7 @@ impl Replica {
             Waiter::Forwarded { session, id } => {
                 self.sessions.requeue_read(cx, self.group, session, id, read.query)
             }
-            waiter => self.txns.park(self.group, &self.machine, cx, waiter, Request::Read(read.query)),
+            waiter => self.txns.park(&self.machine, cx, waiter, Request::Read(read.query)),
         }
     }
 
@@ -257,9 +247,7 @@ impl Replica {
                 return self.handle_locked_read(cx, read);
             }
             self.confirm_for(cx, &mut read);
-            return self
-                .proposals
-                .place_read(read, base::bug!(self.machine.bugs().read_overtakes_held_batch));
+            return self.proposals.place_read(&self.machine, read);
         };
         self.confirm_for(cx, &mut read);
         execute_read(&mut self.machine, cx, self.group, read, time);

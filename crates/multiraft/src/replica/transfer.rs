@@ -13,6 +13,10 @@ use shard::StateMachine;
 /// transfer.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(3);
 
+/// A link must have been up for this long before leadership is transferred over it, so that a node that has
+/// just returned isn't loaded at once.
+const LINK_UPTIME_MIN: Duration = Duration::from_millis(500);
+
 /// A handle that decides whether a leader hands over, and to whom. It changes only the probes of indexes.
 pub(super) struct Succession<'a> {
     pub(super) members: Members<'a>,
@@ -51,21 +55,14 @@ impl Succession<'_> {
         if staying.is_empty() {
             return Handover::Propose(change);
         }
-        let successors = self.with_most_indexes(env, staying);
-        successors
-            .into_iter()
-            .min_by_key(|it| env.is_slow(it.node))
-            .map_or(Handover::Wait, Handover::TransferTo)
+        let successor =
+            self.with_most_indexes(env, staying).into_iter().min_by_key(|it| env.is_slow(it.node));
+        successor.map_or(Handover::Wait, Handover::TransferTo)
     }
 
-    /// The preferred replica, if that is ready to lead. During a partial partition, a better connected replica
-    /// instead. A slow node chooses any replica that isn't slow.
-    fn better_leader(
-        &mut self,
-        env: &mut Env,
-        preferred: Option<ReplicaId>,
-        uptime_min: Duration,
-    ) -> Option<ReplicaId> {
+    /// The preferred replica, if that is ready to lead. During a partial partition, a better connected
+    /// replica instead. A slow node chooses any replica that isn't slow.
+    fn better_leader(&mut self, env: &mut Env, preferred: Option<ReplicaId>) -> Option<ReplicaId> {
         if !self.may_transfer(env) {
             return None;
         }
@@ -92,14 +89,12 @@ impl Succession<'_> {
             peer.is_up()
                 && peer.can_lead()
                 && !env.is_slow(preferred.node)
-                && env.now().since(peer.up_since()) > uptime_min
+                && env.now().since(peer.up_since()) > LINK_UPTIME_MIN
                 && env.now().since(peer.last_activity()) < env.config().heartbeat_interval * 3
         });
         let steady = steady || base::bug!(env.config().bugs.primary_ignores_health);
-        if preferred == self.members.raft.id()
-            || !steady
-            || !self.members.raft.membership().voters.contains(&preferred)
-        {
+        let raft = self.members.raft;
+        if preferred == raft.id() || !steady || !raft.membership().voters.contains(&preferred) {
             return None;
         }
         let is_ready = self.members.has_caught_up(env, preferred)
@@ -185,10 +180,9 @@ impl Replica {
         &mut self,
         cx: &mut Context,
         preferred: Option<ReplicaId>,
-        uptime_min: Duration,
         rebuilding: &[u64],
     ) {
-        if let Some(successor) = self.succession().better_leader(cx.env, preferred, uptime_min) {
+        if let Some(successor) = self.succession().better_leader(cx.env, preferred) {
             self.transfer_to(cx, successor);
         }
         if let Some(successor) = self.succession().leader_with_indexes(cx.env, rebuilding) {

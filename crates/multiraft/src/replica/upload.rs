@@ -40,11 +40,10 @@ impl Admission<'_> {
         };
         let decoded = cx.shared.needs_admission(cx.env).then(|| lock_set::decode(&part.operations)).flatten();
         let error = decoded.map(|(_, transaction)| Op::Transaction(transaction)).and_then(|op| {
-            let lacks_time = self
-                .clock
-                .lacks_time_for(self.raft, self.machine, cx.env, &op)
-                .then_some(RequestError::UnknownTime);
-            lacks_time.or_else(|| self.reserve_uploaded(cx, &op, 0).err())
+            let lacks_time = self.clock.lacks_time_for(self.raft, self.machine, cx.env, &op);
+            lacks_time
+                .then_some(RequestError::UnknownTime)
+                .or_else(|| self.reserve_uploaded(cx, &op, 0).err())
         });
         match error {
             Some(error) => prepare.operations = lock_set::rejection(&error.to_resp()),

@@ -254,12 +254,8 @@ impl Replica {
     #[inline]
     pub(crate) fn wakeups(&mut self) -> Wakeups<'_> {
         let is_serving = self.is_serving();
-        Wakeups {
-            wait_queue: &mut self.wait_queue,
-            machine: &mut self.machine,
-            proposals: &self.proposals,
-            is_serving,
-        }
+        let Self { wait_queue, machine, proposals, .. } = self;
+        Wakeups { wait_queue, machine, proposals, is_serving }
     }
 
     /// Whether a key matters to a blocked command that is registered here.

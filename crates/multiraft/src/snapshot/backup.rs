@@ -31,9 +31,7 @@ impl SnapshotStarter<'_> {
         }
         self.snapshots.postpone(self.machine, env);
         if self.snapshots.newest.id() != self.applied_id {
-            if !self.snapshots.can_begin(self.raft, self.machine, self.split, self.values)
-                || self.machine.applied() <= self.raft.snapshot_index()
-            {
+            if !self.can_begin() || self.machine.applied() <= self.raft.snapshot_index() {
                 return false;
             }
             self.begin(env);
@@ -49,9 +47,7 @@ impl Replica {
         SnapshotId { index: self.machine.applied(), term: self.applied_term }
     }
 
-    /// Whether a pinned snapshot could probably begin now. The first snapshot of a new shard isn't replaced,
-    /// because the parent can take no snapshot before it is complete. Every barrier would then fail, and
-    /// begin the first snapshot again.
+    /// Whether a pinned snapshot could probably begin now.
     pub fn can_pin_snapshot(&self, env: &Env) -> bool {
         self.snapshots.can_pin(&self.split, env)
     }

@@ -74,7 +74,7 @@ pub(super) struct SnapshotStarter<'a> {
     pub(super) machine: &'a mut StateMachine,
     pub(super) raft: &'a Raft,
     pub(super) split: &'a SplitState,
-    pub(super) values: &'a ReplicaValues,
+    values: &'a ReplicaValues,
     /// The id that a snapshot of the current state has.
     pub(super) applied_id: SnapshotId,
 }
@@ -98,14 +98,13 @@ impl Snapshots {
         split: &SplitState,
         values: &ReplicaValues,
     ) -> bool {
-        let is_log_needed = split.is_log_needed;
-        let is_log_needed = is_log_needed && !base::bug!(machine.bugs().parent_compacts_early);
+        let is_log_needed = split.is_log_needed && !base::bug!(machine.bugs().parent_compacts_early);
         self.writer.is_none()
             && !is_log_needed
             && !values.has_unreadable_value()
             && self.adoption.is_none()
             && !raft.is_replaying()
-            && !self.is_diskless_running(machine)
+            && !self.has_diskless(machine)
             && self.install.is_none()
             && self.postponed_install.is_none()
             && !matches!(machine.state(), State::Blank)
@@ -290,9 +289,7 @@ impl SnapshotStarter<'_> {
             || (has_advanced && self.snapshots.is_requested && cx.env.now() >= self.snapshots.pinned_until)
             || (has_advanced && !busy && !is_uploading && (long || (pinned && self.snapshots.log_bytes > 0)));
 
-        let due = wanted
-            && cx.env.now() >= cx.shared.snapshot_retry_at
-            && self.snapshots.can_begin(self.raft, self.machine, self.split, self.values);
+        let due = wanted && cx.env.now() >= cx.shared.snapshot_retry_at && self.can_begin();
         if due {
             self.begin(cx.env);
             self.snapshots.advance(self.machine, cx);
@@ -307,14 +304,15 @@ impl SnapshotStarter<'_> {
             return Some(self.snapshots.newest.id());
         }
         let has_advanced = self.machine.applied() > self.raft.snapshot_index();
-        if !has_advanced
-            || !self.snapshots.can_begin(self.raft, self.machine, self.split, self.values)
-            || !self.machine.is_fully_committed()
-        {
+        if !has_advanced || !self.can_begin() || !self.machine.is_fully_committed() {
             return None;
         }
         self.begin(env);
         self.snapshots.writer.as_ref().map(|writer| writer.id)
+    }
+
+    pub(super) fn can_begin(&self) -> bool {
+        self.snapshots.can_begin(self.raft, self.machine, self.split, self.values)
     }
 
     pub(super) fn begin(&mut self, env: &mut Env) {
@@ -434,4 +432,30 @@ fn lowest_needed(raft: &Raft) -> Index {
     let me = raft.id();
     let followers = raft.progress().filter(|(id, _)| *id != me);
     followers.map(|(_, progress)| progress.matched().next()).min().unwrap_or(Index(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, empty_shard, leader};
+
+    #[test]
+    fn long_log_begins_a_snapshot_unless_a_new_shard_needs_the_log() {
+        let (mut snapshots, mut node, mut machine) = (Snapshots::new(GROUP), TestNode::new(), empty_shard());
+        let (raft, mut split, values) = (&leader(), SplitState::default(), &ReplicaValues::default());
+        let applied_id = SnapshotId { index: Index(1), term: raft.term() };
+        machine.apply_empty(Index(1));
+        node.wait_ms(10_000);
+        for (more_bytes, is_log_needed, begins) in [(1000, false, false), (1, true, false), (0, false, true)]
+        {
+            snapshots.add_log_bytes(more_bytes);
+            split.is_log_needed = is_log_needed;
+            let (snapshots, machine, split) = (&mut snapshots, &mut machine, &split);
+            let mut starter = SnapshotStarter { snapshots, machine, raft, split, values, applied_id };
+            assert_eq!(starter.begin_if_due(&mut node.context(), 1000, false), begins);
+        }
+        assert!(snapshots.is_writing(applied_id) && snapshots.log_bytes() == 0);
+        snapshots.postpone(&mut machine, &mut node.env);
+        assert!(!snapshots.is_creating() && snapshots.has_work(&machine), "another snapshot is requested");
+    }
 }

@@ -29,7 +29,7 @@ pub(super) struct SnapshotLease {
 impl Snapshots {
     /// Whether the keyspace has a running snapshot that belongs to an export and stays in memory. An ordinary
     /// snapshot has left the keyspace by the time it is sealed.
-    pub(crate) fn is_diskless_running(&self, machine: &StateMachine) -> bool {
+    pub(crate) fn has_diskless(&self, machine: &StateMachine) -> bool {
         machine.keyspace().is_some_and(Keyspace::snapshot_running)
             && self.writer.as_ref().is_none_or(SnapshotWriter::is_sealed)
     }
@@ -64,10 +64,7 @@ impl SnapshotStarter<'_> {
             _ if is_exporting || self.snapshots.is_leased(env.now()) => return None,
             _ if env.now() < self.split.urgent_until => return None,
             (_, None) => {
-                return self
-                    .snapshots
-                    .can_begin(self.raft, self.machine, self.split, self.values)
-                    .then(SnapshotLeaseGrant::default);
+                return self.can_begin().then(SnapshotLeaseGrant::default);
             }
             (_, Some(barrier)) if self.machine.has_prepared(barrier) => self.ensure_current(env)?,
             (_, Some(_)) => return None,
@@ -79,11 +76,8 @@ impl SnapshotStarter<'_> {
         self.snapshots.lease =
             Some(SnapshotLease { to, request, snapshot, until: env.now() + LEASE_DURATION });
         self.snapshots.chunk_served_at = env.now();
-        Some(SnapshotLeaseGrant {
-            snapshot,
-            chunks,
-            fields_expire: self.machine.keyspace().is_some_and(Keyspace::has_expiring_fields),
-        })
+        let fields_expire = self.machine.keyspace().is_some_and(Keyspace::has_expiring_fields);
+        Some(SnapshotLeaseGrant { snapshot, chunks, fields_expire })
     }
 }
 
@@ -100,10 +94,9 @@ impl Replica {
             && !self.machine.is_committing_repair()
     }
 
-    /// Whether the keyspace has a running snapshot that belongs to an export and stays in memory. An ordinary
-    /// snapshot has left the keyspace by the time it is sealed.
+    /// Whether an export's snapshot is running, and stays in memory.
     pub fn has_diskless_snapshot(&self) -> bool {
-        self.snapshots.is_diskless_running(&self.machine)
+        self.snapshots.has_diskless(&self.machine)
     }
 
     /// True if another node's export, or a full backup, needs this replica's snapshot.

@@ -221,6 +221,7 @@ impl Snapshots {
     }
 
     /// Whether an installed snapshot is being loaded.
+    #[inline]
     pub(crate) fn is_loading(&self) -> bool {
         self.install.as_ref().is_some_and(|install| matches!(install.stage, Stage::Loading(_)))
     }
@@ -432,5 +433,34 @@ impl SnapshotInstall {
         let (found, total) = (self.found, self.record.chunks.len());
         let text = format!("{group}: {found} of {total} chunks of the offered snapshot are already on disk");
         env.log(Level::Info, text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, follower};
+
+    fn fetch(snapshots: &mut Snapshots, node: &mut TestNode, index: u64) {
+        let record = SnapshotRecord {
+            index: Index(index),
+            chunks: vec![ChunkInfo::of(b"chunk")],
+            ..Default::default()
+        };
+        snapshots.begin_fetch(&follower(&[1, 2], &[]), &mut node.env, NodeId(2), record);
+    }
+
+    #[test]
+    fn aborted_fetch_resumes_only_for_the_same_snapshot() {
+        for (offered, resumes) in [(9, true), (10, false)] {
+            let (mut snapshots, mut node) = (Snapshots::new(GROUP), TestNode::new());
+            fetch(&mut snapshots, &mut node, 9);
+            let failure = snapshots.tick_fetch(&mut node.env, [].into_iter(), Some(Misfit::State));
+            assert!(matches!(failure, Some(Input::SnapshotFailed { index: Index(9) })));
+            assert!(!snapshots.is_installing());
+            fetch(&mut snapshots, &mut node, offered);
+            assert!(snapshots.partial.is_none());
+            assert_eq!(matches!(snapshots.install.unwrap().stage, Stage::Finding { .. }), resumes);
+        }
     }
 }

@@ -27,8 +27,8 @@ use twophase::Part;
 
 mod sender;
 
-/// The most upload pieces in flight to a leader on another node. They must leave room in the forwarding
-/// window.
+/// The most upload pieces in flight to a leader on another node. They must leave room under the
+/// forwarder's limit on bytes in flight.
 const FORWARDED_PIECES_MAX: usize = 3;
 
 /// The most upload pieces in flight to a leader on this node.
@@ -53,7 +53,7 @@ const EXECUTION_TIME_MAX: Duration = Duration::from_secs(4);
 #[derive(Debug, Default)]
 pub(crate) struct Uploads {
     transfers: BTreeMap<u64, Transfer>,
-    windows: BTreeMap<GroupId, Window>,
+    flows: BTreeMap<GroupId, Flow>,
     /// The uploads to drop from their shards.
     discards: Vec<(GroupId, UploadId)>,
     /// The last number given out. Transfers and uploads share one sequence of numbers.
@@ -101,7 +101,7 @@ impl Transfer {
 
 /// The upload pieces on their way to one group.
 #[derive(Clone, Copy, Debug, Default)]
-struct Window {
+struct Flow {
     in_flight: usize,
     /// When an upload to the group last grew. Uploads that wait for their turn meanwhile don't time out.
     progress_at: Time,
@@ -126,8 +126,8 @@ impl Uploads {
         UploadId { session: env.session(), number: self.last_number }
     }
 
-    fn window(&self, group: GroupId) -> Window {
-        self.windows.get(&group).copied().unwrap_or_default()
+    fn flow(&self, group: GroupId) -> Flow {
+        self.flows.get(&group).copied().unwrap_or_default()
     }
 
     /// Removes a transfer, and schedules the removal of its uploads.
@@ -260,15 +260,15 @@ impl MultiRaft {
         }
     }
 
-    /// The transfer and the position of the upload whose turn it is, among the uploads with room in their
-    /// window.
+    /// The transfer and the position of the upload whose turn it is, among the uploads whose group
+    /// has room for another piece.
     fn next_sender(&self, now: Time) -> Option<(u64, usize)> {
-        let in_flight: usize = self.uploads.windows.values().map(|window| window.in_flight).sum();
+        let in_flight: usize = self.uploads.flows.values().map(|flow| flow.in_flight).sum();
         let has_room = |group| {
             let is_local = self.replica(group).is_some_and(|replica| replica.is_serving());
             let max =
                 if is_local && !self.is_forwarding(group) { LOCAL_PIECES_MAX } else { FORWARDED_PIECES_MAX };
-            let own = self.uploads.window(group).in_flight;
+            let own = self.uploads.flow(group).in_flight;
             own == 0 || (own < max && in_flight < PIECES_MAX)
         };
         let transfers = self.uploads.transfers.iter().filter(|(_, transfer)| !transfer.is_uploaded);
@@ -289,7 +289,7 @@ impl MultiRaft {
         uploads.turns += 1;
         let piece = sender.take_piece(io.env, uploads.turns);
         let group = sender.group;
-        uploads.windows.entry(group).or_default().in_flight += 1;
+        uploads.flows.entry(group).or_default().in_flight += 1;
         let waiter = Waiter::Piece { transfer, position: position as u32, end: piece.end() as u64 };
         self.write(io, group, waiter, &Op::Upload(UploadOp::Piece(piece.borrow())));
     }
@@ -329,8 +329,8 @@ impl MultiRaft {
         outcome: Outcome,
     ) {
         self.uploads.is_due = true;
-        let window = self.uploads.windows.entry(group).or_default();
-        window.in_flight -= 1;
+        let flow = self.uploads.flows.entry(group).or_default();
+        flow.in_flight -= 1;
         let Some(sender) = self
             .uploads
             .transfers
@@ -347,7 +347,7 @@ impl MultiRaft {
             _ => None,
         };
         if sender.handle_reply(end as usize, received.map(|bytes| bytes as usize)) {
-            window.progress_at = io.env.now();
+            flow.progress_at = io.env.now();
         }
     }
 
@@ -402,7 +402,7 @@ impl MultiRaft {
         let has_progressed = transfer.senders.iter().any(Sender::has_progressed);
         transfer.senders.iter().filter(|sender| !sender.has_arrived()).find_map(
             |&Sender { group, .. }| {
-                let progress_at = transfer.since.max(self.uploads.window(group).progress_at);
+                let progress_at = transfer.since.max(self.uploads.flow(group).progress_at);
                 let is_late = env.now().since(progress_at) >= env.config().request_timeout;
                 if self.lacks_majority(env, group) && (is_late || !has_progressed) {
                     Some((group, RequestError::NoQuorum(group)))

@@ -35,7 +35,6 @@ pub(crate) struct ReplicaValues {
     loads: BTreeMap<u64, Option<Index>>,
     /// The last entry whose loads were begun ahead of its turn.
     prefetched: Index,
-
     /// After a failed load, the next load for an index waits until this time.
     index_retry_at: Time,
     /// When an index that waits for memory is logged again.
@@ -192,12 +191,8 @@ impl ValueLoader<'_> {
 impl Replica {
     #[inline]
     pub(crate) fn value_loader(&mut self) -> ValueLoader<'_> {
-        ValueLoader {
-            group: self.group,
-            values: &mut self.values,
-            machine: &mut self.machine,
-            raft: &mut self.raft,
-        }
+        let Self { group, values, machine, raft, .. } = self;
+        ValueLoader { group: *group, values, machine, raft }
     }
 
     /// Whether a follower drops this message, because it can't apply the entries that it already has. The
@@ -217,5 +212,28 @@ impl Replica {
             // A new leader must be able to commit its first entry.
             && self.raft.term_of(self.raft.commit_index()) == Some(message.term)
             && (matches!(wait, Wait::Repair(_)) || unapplied_bytes() as u64 > settings.queue_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, empty_shard, leader};
+
+    #[test]
+    fn entry_goes_on_after_its_last_load_and_stops_at_a_failed_load() {
+        for failure in [None, Some("a value is unreadable".to_string())] {
+            let (next, mut node, has_failed) = (Some(Index(4)), TestNode::new(), failure.is_some());
+            let values = &mut ReplicaValues {
+                wait: Some(Wait::Loads),
+                loads: [(1, next), (2, next)].into(),
+                ..Default::default()
+            };
+            let mut loader =
+                ValueLoader { group: GROUP, values, machine: &mut empty_shard(), raft: &mut leader() };
+            assert!(!loader.handle_loaded(&mut node.context(), 1, None, next));
+            assert_eq!(loader.handle_loaded(&mut node.context(), 2, failure, next), !has_failed);
+            assert_eq!(loader.values.stop_error(GROUP, loader.raft).is_some(), has_failed);
+        }
     }
 }

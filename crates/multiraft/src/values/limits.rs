@@ -101,11 +101,8 @@ impl Admission<'_> {
             });
         }
         if is_shard(self.group, self.raft) {
-            values.check_size(
-                needed_values(self.machine, op, is_prepared),
-                participants.unwrap_or(1),
-                is_prepared,
-            )?;
+            let needed = needed_values(self.machine, op, is_prepared);
+            values.check_size(needed, participants.unwrap_or(1), is_prepared)?;
         }
         error.map_or(Ok(()), Err)
     }

@@ -11,8 +11,8 @@ use shard::state_machine::cold::task::ValueTask;
 use std::collections::VecDeque;
 use twophase::ReadId;
 
-/// The forks of large reads may hold this many reply windows of resident values.
-const COPIED_WINDOWS_MAX: u64 = 4;
+/// The forks of large reads may hold this many reply budgets of resident values.
+const COPIED_BUDGETS_MAX: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct ReadQueue {
@@ -94,7 +94,7 @@ impl Values {
         parts.for_each(|it| it.due_at = env.now());
     }
 
-    /// Starts the oldest due reads whose links aren't full, until the running reads fill a reply window.
+    /// Starts the oldest due reads whose links aren't full, until the running reads fill a reply budget.
     pub(crate) fn start_queued_reads(&mut self, env: &mut Env) {
         let mut pos = 0;
         while let Some(next) = self.read_queue.waiting.get(pos)
@@ -127,7 +127,7 @@ impl Values {
     #[inline]
     pub(crate) fn has_too_many_copies(&self, env: &Env) -> bool {
         let copied = self.read_queue.copied_bytes;
-        copied > 0 && env.reply_window_bytes().is_some_and(|window| copied >= window * COPIED_WINDOWS_MAX)
+        copied > 0 && env.reply_window_bytes().is_some_and(|budget| copied >= budget * COPIED_BUDGETS_MAX)
     }
 }
 

@@ -222,7 +222,7 @@ impl ReplicaValues {
     /// over.
     pub(crate) fn stop_error(&self, group: GroupId, raft: &Raft) -> Option<RequestError> {
         let Some(Wait::Repair(why)) = &self.wait else { return None };
-        let text = || format!("-ERR not executed: {} has stopped at a write, because {why}\r\n", group);
+        let text = || format!("-ERR not executed: {group} has stopped at a write, because {why}\r\n");
         is_only_copy(raft).then(|| RequestError::Other(text().into()))
     }
 

@@ -7,6 +7,7 @@
 //! updates every connection before its next command. It disconnects clients whose user was deleted or whose
 //! subscriptions are now denied, and unblocks clients whose blocked command is now denied.
 
+use crate::connection::Connections;
 use crate::connection::info::describe_client;
 use crate::frontend::Frontend;
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use log::{Context, Denial, Reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-mod audit;
+pub(crate) mod audit;
 pub(crate) mod log;
 
 /// The error sent to remote clients in protected mode.
@@ -54,18 +55,31 @@ impl Users {
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Access>> {
         self.all.values()
     }
+
+    /// True if the default user needs no password.
+    pub(crate) fn is_passwordless(&self) -> bool {
+        self.default().user().is_open()
+    }
+}
+
+impl Connections {
+    /// Checks a queued command against the client's current rules.
+    pub(crate) fn acl_denial(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> Option<Denied> {
+        let client = self.at(connection)?;
+        if client.unrestricted() {
+            return None;
+        }
+        client.user().check(spec, args).err()
+    }
 }
 
 impl Frontend<'_> {
-    /// True if the default user needs no password.
-    pub(crate) fn is_passwordless(&self) -> bool {
-        self.state.users.default().user().is_open()
-    }
-
     /// True if protected mode rejects remote clients. False until the users are known, since no command is
     /// served before then.
     pub(crate) fn is_protected(&self) -> bool {
-        self.env.config().protected_mode && self.state.startup.knows_users() && self.is_passwordless()
+        self.env.config().protected_mode
+            && self.state.startup.knows_users()
+            && self.state.users.is_passwordless()
     }
 
     /// Applies protected mode to the clients that connected before the users were known.
@@ -78,7 +92,7 @@ impl Frontend<'_> {
             let Some(connection) = self.connections.find(id) else { continue };
             self.env.counters_mut().connections_refused += 1;
             self.connections.push(connection, |out| out.extend_from_slice(PROTECTED_MODE_ERROR.as_bytes()));
-            self.close_after_reply(connection);
+            self.invalidator().close_after_reply(connection);
         }
     }
 
@@ -90,7 +104,7 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> bool {
-        let open = self.is_passwordless();
+        let open = self.state.users.is_passwordless();
         let Some(client) = self.connections.get(connection) else { return false };
         if !client.authenticated() {
             if open {
@@ -121,24 +135,11 @@ impl Frontend<'_> {
         client.transaction.abort();
         if spec.id == id::EXEC {
             client.transaction.discard();
-            self.reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {error}"));
+            self.connections
+                .reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {error}"));
         } else {
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
         }
-    }
-
-    /// Checks a queued command against the client's current rules.
-    pub(crate) fn acl_denial(
-        &mut self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> Option<Denied> {
-        let client = self.connections.get(connection)?;
-        if client.unrestricted() {
-            return None;
-        }
-        client.user().check(spec, args).err()
     }
 
     pub(crate) fn log_acl_denial(
@@ -171,7 +172,7 @@ impl Frontend<'_> {
 
     fn add_acl_log_entry(&mut self, connection: ConnectionId, denial: Denial) {
         let Some(id) = self.connections.get(connection).map(|client| client.id()) else { return };
-        let client = describe_client(self, id);
+        let client = describe_client(&self.inspector(), id);
         let (now, length_max) = (self.env.wall(), self.env.config().acl_log_length_max);
         self.state.acl_log.record(denial, client, now, length_max);
     }
@@ -238,7 +239,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         client.discard_input();
         if client.pending() > 0 && !is_blocked {
-            self.close_after_reply(connection);
+            self.invalidator().close_after_reply(connection);
         } else {
             self.close_client(id);
         }

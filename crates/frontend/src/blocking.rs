@@ -15,16 +15,21 @@
 //! *abandoned*: it is still awaited, and any popped elements are requeued, as for a disconnected client.
 
 use crate::connection::Connections;
-use crate::frontend::Frontend;
+use crate::diagnostics::slowlog::{SlowLog, is_slow};
+use crate::pubsub::Subscriptions;
+use crate::swap::Swaps;
+use crate::tracking::{Invalidator, TrackingTable};
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Spec, id};
+use coordinator::Coordinator;
 use coordinator::optimistic::{OccOwner, Plan};
-use env::Io;
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use env::trace::TraceKey;
 use env::trace::record::Kind;
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use registration::GroupWaits;
 use requeue::Requeue;
 use resp::Protocol;
@@ -189,15 +194,43 @@ impl BlockedClients {
             command.expiries = expiries;
         }
     }
-}
 
-impl Frontend<'_> {
-    /// The groups of the keys that a cross-shard command waits for.
-    pub(crate) fn awaited_groups(&self, invocation: &Invocation<'_>) -> Vec<GroupId> {
-        let keys = awaited_keys(invocation.spec, &invocation.args);
-        keys.iter().map(|key| self.raft.view().group_of(invocation.database, key)).collect()
+    /// Whether this node knows of a client that is blocked on a key. A node knows its own clients, and a
+    /// shard's leader knows all clients that wait for the shard's keys.
+    pub(crate) fn is_awaited(&self, raft: &MultiRaft, database: DatabaseId, key: &[u8]) -> bool {
+        let replica = raft.replica(raft.view().group_of(database, key));
+        self.waiting.has_key(database, key) || replica.is_some_and(|it| it.has_waiters_on(database, key))
     }
 
+    fn is_likely_to_queue(&self, invocation: &Invocation<'_>) -> bool {
+        let is_awaited = |key: &[u8]| self.waiting.has_key(invocation.database, key);
+        invocation.spec.is_write()
+            && awaited_keys(invocation.spec, &invocation.args).into_iter().any(is_awaited)
+    }
+
+    /// The groups of all keys of a command.
+    fn attempt_groups(&self, raft: &MultiRaft, id: u64) -> Vec<GroupId> {
+        let Some(command) = self.commands.get(&id) else { return Vec::new() };
+        let keys = command.spec.keys(&args_of(&command.args));
+        keys.iter().map(|key| raft.view().group_of(command.attempt_database, key)).collect()
+    }
+}
+
+/// A handle that attempts, registers and ends blocking commands.
+#[derive(Debug)]
+pub struct Blocking<'a> {
+    pub(crate) blocked: &'a mut BlockedClients,
+    pub(crate) swaps: &'a Swaps,
+    pub(crate) subscriptions: &'a Subscriptions,
+    pub(crate) tracking: &'a mut TrackingTable,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+}
+
+impl Blocking<'_> {
     /// Starts a command that may block on keys of these groups. Returns false if its arguments make the
     /// command non-blocking. `cross_shard` says that the command must see keys of several shards at once.
     pub(crate) fn block(
@@ -218,8 +251,8 @@ impl Frontend<'_> {
         let index = client.database();
         // A client that has closed its input gets one attempt, and doesn't block.
         let final_reply = client.is_input_closed().then(Bytes::new);
-        self.state.blocked.next += 1;
-        let id = self.state.blocked.next;
+        self.blocked.next += 1;
+        let id = self.blocked.next;
         let mut groups = groups.to_vec();
         groups.sort_unstable();
         groups.dedup();
@@ -251,14 +284,11 @@ impl Frontend<'_> {
         if self.env.tracer().is_on() {
             self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Blocked(id));
         }
-        self.state.blocked.by_client.insert(ticket.client(), id);
-        self.state.blocked.commands.insert(id, command);
+        self.blocked.by_client.insert(ticket.client(), id);
+        self.blocked.commands.insert(id, command);
         let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
-        self.state
-            .blocked
-            .periodic
-            .extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
-        if !cross_shard && self.is_likely_to_queue(invocation) {
+        self.blocked.periodic.extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
+        if !cross_shard && self.blocked.is_likely_to_queue(invocation) {
             self.probe_blocked(id);
         } else {
             self.attempt_blocked(id, false);
@@ -266,23 +296,9 @@ impl Frontend<'_> {
         true
     }
 
-    /// Whether this node knows of a client that is blocked on a key. A node knows its own clients, and a
-    /// shard's leader knows all clients that wait for the shard's keys.
-    pub(crate) fn is_awaited(&self, database: DatabaseId, key: &[u8]) -> bool {
-        let replica = self.raft.replica(self.raft.view().group_of(database, key));
-        self.state.blocked.waiting.has_key(database, key)
-            || replica.is_some_and(|it| it.has_waiters_on(database, key))
-    }
-
-    fn is_likely_to_queue(&self, invocation: &Invocation<'_>) -> bool {
-        let is_awaited = |key: &[u8]| self.state.blocked.waiting.has_key(invocation.database, key);
-        invocation.spec.is_write()
-            && awaited_keys(invocation.spec, &invocation.args).into_iter().any(is_awaited)
-    }
-
     /// Asks the leader whether a single-shard pop must queue.
     fn probe_blocked(&mut self, id: u64) {
-        let (now, blocked) = (self.env.now(), &mut self.state.blocked);
+        let (now, blocked) = (self.env.now(), &mut *self.blocked);
         let Some(command) = blocked.commands.get_mut(&id) else { return };
         let Some(group) = command.groups.first().copied() else { return };
         (command.attempt_since, command.probing) = (Some(now), true);
@@ -292,39 +308,47 @@ impl Frontend<'_> {
         let (&BlockedCommand { spec, database, protocol, .. }, owned) = (&*command, command.args.clone());
         let (epoch, dialect, args) = (self.raft.mapping_epoch(database), self.env.dialect(), args_of(&owned));
         let invocation = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
-        self.read(group, waiter, &Op::Wakeup { token, invocation });
+        self.raft.read_op(
+            &mut Io::new(self.env, self.connections),
+            group,
+            waiter,
+            &Op::Wakeup { token, invocation },
+        );
     }
 
     /// Adds a command to the slow log if its successful attempt was slow. Time spent blocked doesn't count.
     fn record_slow_attempt(&mut self, id: u64, since: Time) {
-        if !self.is_slow(self.env.now().since(since)) {
+        if !is_slow(self.env, self.env.now().since(since)) {
             return;
         }
-        let Some(command) = self.state.blocked.commands.get(&id) else { return };
+        let Some(command) = self.blocked.commands.get(&id) else { return };
         let (ticket, spec, args) = (command.ticket, command.spec, command.args.clone());
         let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-        self.record_slow_reply(ticket, since, spec, &args);
+        self.slow_log.record_slow_reply(self.connections, self.env, ticket, since, spec, &args);
     }
 
     /// Replies to a blocked client. The keys of a read-only command aren't tracked here, so the reply is
     /// followed by their invalidation.
     fn finish_blocked_read(&mut self, id: u64, reply: &[u8]) {
-        let command = self.state.blocked.commands.get(&id).filter(|command| command.spec.is_readonly());
+        let command = self.blocked.commands.get(&id).filter(|command| command.spec.is_readonly());
         let read = command.map(|command| (command.ticket, command.spec, command.args.clone()));
         self.finish_blocked(id, reply);
         if let Some((ticket, spec, args)) = read.filter(|(ticket, ..)| self.connections.of(*ticket).is_some())
         {
             let args = args_of(&args);
-            self.invalidate_read(ticket.connection(), spec, &args);
+            self.invalidator().invalidate_read(ticket.connection(), spec, &args);
         }
     }
 
     fn attempt_blocked(&mut self, id: u64, woken: bool) {
         let token = WaitToken { session: self.env.session(), id };
-        let is_held =
-            self.state.blocked.commands.get(&id).is_some_and(|it| self.is_held_locally(it.database));
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
-        self.state.blocked.busy.insert(id);
+        let is_held = self
+            .blocked
+            .commands
+            .get(&id)
+            .is_some_and(|it| self.swaps.is_held_locally(self.raft, it.database));
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
+        self.blocked.busy.insert(id);
         // The time that a probe has taken counts towards the request timeout.
         let since = command.attempt_since.take().unwrap_or(self.env.now());
         if self.connections.is_closing() && command.spec.is_write() {
@@ -363,7 +387,7 @@ impl Frontend<'_> {
                     receipt: None,
                 },
             );
-            return self.state.blocked.set_attempt_id(id, attempt_id);
+            return self.blocked.set_attempt_id(id, attempt_id);
         }
         let Some(group) = command.groups.first().copied() else { return };
         let (args, pops) = (args_of(&owned), command.pops());
@@ -371,13 +395,17 @@ impl Frontend<'_> {
         let waiter = Waiter::Blocked { id, client, since, writes: spec.is_write() };
         if !spec.is_write() {
             let op = if waited { Op::Wakeup { token, invocation } } else { Op::Command(invocation) };
-            return self.read(group, waiter, &op);
+            return self.raft.read_op(&mut Io::new(self.env, self.connections), group, waiter, &op);
         }
         if pops {
             self.look_up_expiries(id, group, &invocation);
         }
         let op = if woken { Op::Wakeup { token, invocation } } else { Op::Command(invocation) };
-        if pops { self.write_recoverably(group, waiter, &op) } else { self.write(group, waiter, &op) }
+        if pops {
+            self.write_recoverably(group, waiter, &op)
+        } else {
+            self.raft.write(&mut Io::new(self.env, self.connections), group, waiter, &op)
+        }
     }
 
     /// Submits a write whose outcome can always be recovered, by sending it through the forwarding session. A
@@ -385,7 +413,7 @@ impl Frontend<'_> {
     fn write_recoverably(&mut self, group: GroupId, waiter: Waiter, op: &Op<'_>) {
         let replica = self.raft.replica(group);
         if replica.is_some_and(|replica| replica.is_serving() && replica.raft().progress().count() == 1) {
-            self.write(group, waiter, op);
+            self.raft.write(&mut Io::new(self.env, self.connections), group, waiter, op);
         } else {
             self.raft.write_persistently(&mut Io::new(self.env, self.connections), group, waiter, op);
         }
@@ -394,7 +422,7 @@ impl Frontend<'_> {
     /// Handles the result of an attempt.
     pub fn handle_attempt_result(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
         let now = self.env.now();
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if std::mem::take(&mut command.probing) && !reply.as_ref().is_ok_and(|reply| is_nil(reply)) {
             let is_gone = command.client_is_gone(self.connections);
             let woken = command.wakeup_pending && command.registered;
@@ -407,14 +435,14 @@ impl Frontend<'_> {
                 if !std::mem::replace(&mut command.waited, true) {
                     take_resolved_args(command, reply);
                     if !command.abandoned {
-                        self.state.blocked.waiting.insert(id, command);
+                        self.blocked.waiting.insert(id, command);
                     }
                 }
                 self.report_empty_attempt(id);
                 if self.env.tracer().is_on() {
                     self.env.trace(TraceKey::Blocked(id), None, Kind::Blocks, 0);
                 }
-                let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+                let Some(command) = self.blocked.commands.get_mut(&id) else { return };
                 if let Some(last) = command.final_reply.take() {
                     self.finish_blocked(id, &last);
                 } else if command.has_timed_out(now, self.env.config().request_timeout) {
@@ -445,7 +473,7 @@ impl Frontend<'_> {
     /// again, or repeats its first attempt.
     fn retry_attempt_later(&mut self, id: u64) {
         base::mark!("blocking_attempt_retried");
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         command.wakeup_pending = false;
         if let Some(last) = command.final_reply.take() {
             return self.finish_blocked(id, &last);
@@ -453,7 +481,11 @@ impl Frontend<'_> {
         let is_late =
             !command.waited && self.env.now().since(command.began) >= self.env.config().request_timeout;
         if is_late
-            && self.attempt_groups(id).into_iter().any(|group| self.raft.leader_of(self.env, group).is_none())
+            && self
+                .blocked
+                .attempt_groups(self.raft, id)
+                .into_iter()
+                .any(|group| self.raft.leader_of(self.env, group).is_none())
         {
             return self.finish_blocked(id, &RequestError::NoLeader.to_resp());
         }
@@ -461,15 +493,8 @@ impl Frontend<'_> {
         self.deregister_blocked(id);
     }
 
-    /// The groups of all keys of a command.
-    fn attempt_groups(&self, id: u64) -> Vec<GroupId> {
-        let Some(command) = self.state.blocked.commands.get(&id) else { return Vec::new() };
-        let keys = command.spec.keys(&args_of(&command.args));
-        keys.iter().map(|key| self.raft.view().group_of(command.attempt_database, key)).collect()
-    }
-
     fn continue_blocking(&mut self, id: u64) {
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if std::mem::take(&mut command.wakeup_pending) {
             // A command that isn't registered anywhere must queue behind the existing waiters.
             let woken = command.registered;
@@ -485,7 +510,6 @@ impl Frontend<'_> {
         let databases = &self.raft.view().databases;
         let database_at = |index: DatabaseIndex| databases.get(index.0 as usize).copied().flatten();
         let moved: Vec<(u64, Option<DatabaseId>)> = self
-            .state
             .blocked
             .commands
             .iter()
@@ -500,8 +524,8 @@ impl Frontend<'_> {
                 self.finish_after_attempt(id, Bytes::from_static(error));
                 continue;
             };
-            let Some(command) = self.state.blocked.commands.get_mut(&id) else { continue };
-            let waiting = &mut self.state.blocked.waiting;
+            let Some(command) = self.blocked.commands.get_mut(&id) else { continue };
+            let waiting = &mut self.blocked.waiting;
             if command.waited {
                 waiting.remove(id, command);
             }
@@ -518,7 +542,7 @@ impl Frontend<'_> {
         if self.env.tracer().is_on() {
             self.env.trace(TraceKey::Blocked(id), None, Kind::Offered, 0);
         }
-        match self.state.blocked.commands.get_mut(&id) {
+        match self.blocked.commands.get_mut(&id) {
             Some(command) if command.attempt_since.is_some() => command.wakeup_pending = true,
             Some(_) => self.attempt_blocked(id, true),
             // The command has ended, and the leader doesn't know yet.
@@ -529,58 +553,59 @@ impl Frontend<'_> {
     /// Ends a blocked command with a reply, which is empty if the client has gone.
     fn finish_blocked(&mut self, id: u64, reply: &[u8]) {
         self.reply_to_blocked(id, reply);
-        self.state.blocked.remove(id);
+        self.blocked.remove(id);
     }
 
     fn reply_to_blocked(&mut self, id: u64, reply: &[u8]) {
         self.deregister_blocked(id);
-        let Some(command) = self.state.blocked.commands.get(&id).filter(|command| !command.abandoned) else {
+        let Some(command) = self.blocked.commands.get(&id).filter(|command| !command.abandoned) else {
             return;
         };
         let ticket = command.ticket;
         if command.waited {
-            self.state.blocked.waiting.remove(id, command);
+            self.blocked.waiting.remove(id, command);
         }
-        self.state.blocked.by_client.remove(&ticket.client());
+        self.blocked.by_client.remove(&ticket.client());
         self.connections.reply(ticket, reply);
         if reply.is_empty() && self.connections.of(ticket).is_some() {
             // The client may still be reading, and would mistake the next reply for this command's.
-            self.close_after_reply(ticket.connection());
+            self.invalidator().close_after_reply(ticket.connection());
         }
     }
 
     /// Handles a client's disconnection. An attempt in flight is still awaited, and any popped elements are
     /// requeued.
-    pub(crate) fn blocked_client_gone(&mut self, client: ClientId) {
-        self.release_blocked_client(client, Bytes::new());
+    pub(crate) fn handle_client_gone(&mut self, client: ClientId) {
+        self.unblock(client, Some(Bytes::new()));
     }
 
-    /// Unblocks a client with `reply`, or with its command's timeout reply if `reply` is `None`. Returns
-    /// whether the client was blocked.
-    pub(crate) fn unblock_client(&mut self, client: ClientId, reply: Option<Bytes>) -> bool {
-        let Some(id) = self.state.blocked.by_client.get(&client) else {
-            return self.cancel_sync_wait(client, reply.as_ref()) || self.end_replica_wait(client, reply);
-        };
-        let reply = reply.or_else(|| self.state.blocked.commands.get(id).map(BlockedCommand::timeout_reply));
-        self.release_blocked_client(client, reply.unwrap_or_default());
-        true
-    }
-
-    fn release_blocked_client(&mut self, client: ClientId, reply: Bytes) {
-        if let Some(id) = self.state.blocked.by_client.get(&client).copied() {
-            self.finish_after_attempt(id, reply);
-        }
+    /// Ends a client's blocked command with `reply`, or with its timeout reply if `reply` is `None`.
+    pub(crate) fn unblock(&mut self, client: ClientId, reply: Option<Bytes>) {
+        let Some(id) = self.blocked.by_client.get(&client).copied() else { return };
+        let reply = reply.or_else(|| self.blocked.commands.get(&id).map(BlockedCommand::timeout_reply));
+        self.finish_after_attempt(id, reply.unwrap_or_default());
     }
 
     /// Ends a command with this reply, unless an attempt in flight returns data.
     fn finish_after_attempt(&mut self, id: u64, reply: Bytes) {
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if command.attempt_since.is_some() {
             command.final_reply = Some(reply);
         } else {
             self.finish_blocked(id, &reply);
         }
     }
+
+    fn invalidator(&mut self) -> Invalidator<'_> {
+        let Self { tracking, subscriptions, connections, env, raft, .. } = self;
+        Invalidator { tracking, subscriptions, connections, env, raft }
+    }
+}
+
+/// The groups of the keys that a cross-shard command waits for.
+pub(crate) fn awaited_groups(raft: &MultiRaft, invocation: &Invocation<'_>) -> Vec<GroupId> {
+    let keys = awaited_keys(invocation.spec, &invocation.args);
+    keys.iter().map(|key| raft.view().group_of(invocation.database, key)).collect()
 }
 
 /// Adopts the resolved arguments that may follow the nil reply of the first attempt, each with a 4-byte

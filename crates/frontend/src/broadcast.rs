@@ -7,15 +7,18 @@
 //!
 //! Invariant: a node's messages are delivered everywhere at most once, in the order of publication.
 
+use crate::connection::Connections;
 use crate::frontend::Frontend;
 use crate::pubsub::is_message;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
 use command::Spec;
 use coordinator::optimistic::QuestionId;
+use env::Env;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,6 +84,32 @@ pub(crate) fn message_of(spec: &Spec, args: &[&[u8]]) -> BroadcastRequest {
     BroadcastRequest::Publish { sharded: spec.id == command::id::SPUBLISH, channel, message }
 }
 
+impl Broadcasts {
+    fn fill_partial_reply(&mut self, connections: &mut Connections, id: u64, nth: usize, count: Vec<u8>) {
+        let Entry::Occupied(mut entry) = self.partial.entry(id) else { return };
+        let partial = entry.get_mut();
+        (partial.counts[nth].1, partial.missing) = (count, partial.missing - 1);
+        if partial.missing == 0 {
+            let PartialReply { ticket, rest, counts, .. } = entry.remove();
+            let (mut reply, mut copied) = (Vec::new(), 0);
+            for (position, count) in counts {
+                reply.extend_from_slice(&rest[std::mem::replace(&mut copied, position)..position]);
+                reply.extend(count);
+            }
+            reply.extend_from_slice(&rest[copied..]);
+            connections.reply(ticket, &reply);
+        }
+    }
+
+    /// Responds to the deferred `CatalogApplied` requests that the local catalog now satisfies.
+    pub(crate) fn ack_catalog_applied(&mut self, env: &mut Env, raft: &MultiRaft) {
+        let known = raft.view_as_of();
+        for (_, node, id, _) in self.deferred.extract_if(.., |(index, ..)| *index <= known) {
+            env.send(node, &PeerMessage::BroadcastReply { id, response: BroadcastResponse::default() });
+        }
+    }
+}
+
 impl Frontend<'_> {
     /// Broadcasts a client's request, and replies when all nodes have responded.
     pub(crate) fn broadcast(&mut self, connection: ConnectionId, request: BroadcastRequest) {
@@ -131,7 +160,7 @@ impl Frontend<'_> {
         reply: &[u8],
         messages: Vec<(usize, BroadcastRequest)>,
     ) {
-        let id = self.state.next_operation_id();
+        let id = self.state.operation_ids.allocate();
         let counts = messages.iter().map(|(position, _)| (*position, Vec::new())).collect();
         self.state
             .broadcasts
@@ -144,22 +173,6 @@ impl Frontend<'_> {
                 request.clone(),
                 PendingReply::Merged(Asker::Part(id, nth), Protocol::Resp2, request, response),
             );
-        }
-    }
-
-    fn fill_partial_reply(&mut self, id: u64, nth: usize, count: Vec<u8>) {
-        let Entry::Occupied(mut entry) = self.state.broadcasts.partial.entry(id) else { return };
-        let partial = entry.get_mut();
-        (partial.counts[nth].1, partial.missing) = (count, partial.missing - 1);
-        if partial.missing == 0 {
-            let PartialReply { ticket, rest, counts, .. } = entry.remove();
-            let (mut reply, mut copied) = (Vec::new(), 0);
-            for (position, count) in counts {
-                reply.extend_from_slice(&rest[std::mem::replace(&mut copied, position)..position]);
-                reply.extend(count);
-            }
-            reply.extend_from_slice(&rest[copied..]);
-            self.connections.reply(ticket, &reply);
         }
     }
 
@@ -191,14 +204,6 @@ impl Frontend<'_> {
         self.with_pubsub(|it| it.send_broadcast(id, request));
         if is_alone {
             self.end_broadcast(id);
-        }
-    }
-
-    /// Responds to the deferred `CatalogApplied` requests that the local catalog now satisfies.
-    pub(crate) fn ack_catalog_applied(&mut self) {
-        let known = self.raft.view_as_of();
-        for (_, node, id, _) in self.state.broadcasts.deferred.extract_if(.., |(index, ..)| *index <= known) {
-            self.env.send(node, &PeerMessage::BroadcastReply { id, response: BroadcastResponse::default() });
         }
     }
 
@@ -270,10 +275,14 @@ impl Frontend<'_> {
                 match asker {
                     Asker::Client(ticket) => self.connections.reply(ticket, &reply),
                     Asker::Script(id) => self.answer_script(id, reply),
-                    Asker::Part(id, nth) => self.fill_partial_reply(id, nth, reply),
+                    Asker::Part(id, nth) => {
+                        self.state.broadcasts.fill_partial_reply(self.connections, id, nth, reply)
+                    }
                 }
             }
-            PendingReply::CatalogChange(ticket, reply) => self.reply_to_catalog_change(ticket, &reply),
+            PendingReply::CatalogChange(ticket, reply) => {
+                self.changer().reply_to_catalog_change(ticket, &reply)
+            }
             PendingReply::End => {}
         }
     }

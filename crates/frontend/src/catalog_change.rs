@@ -2,7 +2,10 @@
 //! applied the change, so that the client's next command sees the change.
 
 use crate::catalog_size::{CatalogSize, NO_ROOM};
+use crate::connection::Connections;
+use crate::diagnostics::slowlog::SlowLog;
 use crate::frontend::Frontend;
+use crate::indexes::{INDEXES_REMAIN, UNKNOWN_INDEX_TO_DROP};
 use base::codec::Encode;
 use base::meter::request_bytes_max;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, Time};
@@ -13,6 +16,8 @@ use catalog::rejection::Rejection;
 use catalog::state::indexes::IndexChange;
 use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Op;
 
@@ -65,7 +70,17 @@ impl CatalogChanges {
     }
 }
 
-impl Frontend<'_> {
+/// A handle that proposes clients' catalog changes, and sends their replies.
+#[derive(Debug)]
+pub(crate) struct CatalogChanger<'a> {
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl CatalogChanger<'_> {
     /// Proposes a catalog change, and replies when it has taken effect. The connection is suspended
     /// meanwhile, since later commands depend on the change.
     pub(crate) fn change_catalog(
@@ -89,7 +104,7 @@ impl Frontend<'_> {
         let client = self.connections.get(connection)?;
         client.suspend();
         let spec = client.current();
-        self.state.catalog_changes.requests.push((
+        self.catalog_changes.requests.push((
             ticket,
             spec,
             args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
@@ -108,14 +123,19 @@ impl Frontend<'_> {
         let (encoded, bytes_max) =
             (command.to_bytes(), self.raft.least_allowance(self.env).map(request_bytes_max));
         if let Some((catalog, bytes_max)) = self.raft.catalog().zip(bytes_max)
-            && !self.state.catalog_changes.size.admit(catalog, command, encoded.len(), bytes_max)
+            && !self.catalog_changes.size.admit(catalog, command, encoded.len(), bytes_max)
         {
             return self.reply_to_catalog_change(ticket, NO_ROOM);
         }
         if let Some(reply) = reply {
-            self.state.catalog_changes.replies.push((ticket, reply));
+            self.catalog_changes.replies.push((ticket, reply));
         }
-        self.write(GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&encoded));
+        self.raft.write(
+            &mut Io::new(self.env, self.connections),
+            GroupId::META,
+            Waiter::Catalog(ticket),
+            &Op::Catalog(&encoded),
+        );
     }
 
     /// Drops indexes for a command that has deleted their keys, and then sends `reply` (by default OK).
@@ -129,11 +149,101 @@ impl Frontend<'_> {
         let since = self.env.final_step_start(ticket.since());
         let ticket = ReplyTicket::new(ticket.connection(), ticket.client(), ticket.sequence(), since);
         let is_flush = matches!(change, IndexChange::Clear(_));
-        let error = if is_flush { INDEXES_UNCONFIRMED } else { crate::search::INDEXES_REMAIN };
-        self.state.catalog_changes.deletions.push((ticket, error));
+        let error = if is_flush { INDEXES_UNCONFIRMED } else { INDEXES_REMAIN };
+        self.catalog_changes.deletions.push((ticket, error));
         self.change_catalog_for(ticket, &CatalogCommand::Index(change), reply);
     }
 
+    /// Holds a reply back until this node has applied the catalog up to `as_of`.
+    pub(crate) fn reply_once_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {
+        let timeout = self.env.config().request_timeout;
+        self.catalog_changes.committed.push(CommittedChange {
+            as_of,
+            deadline: self.env.final_step_start(ticket.since()) + timeout,
+            ticket,
+            reply,
+        });
+    }
+
+    /// Sends the reply to a catalog change, and records it in the slow log if necessary.
+    pub(crate) fn reply_to_catalog_change(&mut self, ticket: ReplyTicket, reply: &[u8]) {
+        if let Some(at) = self.catalog_changes.requests.iter().position(|(request, ..)| *request == ticket) {
+            let (_, spec, args) = self.catalog_changes.requests.swap_remove(at);
+            let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
+            self.slow_log.record_slow_reply(self.connections, self.env, ticket, ticket.since(), spec, &args);
+        }
+        self.connections.reply(ticket, reply);
+    }
+
+    /// The reply to a DATABASE command, or `None` if the client must wait for a drop to finish.
+    fn database_change_reply(
+        &mut self,
+        ticket: ReplyTicket,
+        as_of: Index,
+        outcome: &CatalogOutcome,
+    ) -> Option<Bytes> {
+        let CatalogOutcome::Database { index: DatabaseIndex(index), id, complete } = *outcome else {
+            return None;
+        };
+        let creates =
+            self.connections.of(ticket).is_some_and(|client| client.current().id == id::DATABASE_CREATE);
+        let reply = if creates { format!(":{index}\r\n").into() } else { Bytes::from_static(b"+OK\r\n") };
+        if complete {
+            return Some(reply);
+        }
+        self.catalog_changes.drop_waiters.push(DropWaiter { ticket, id, as_of, reply });
+        None
+    }
+
+    /// Replies to clients whose database has been dropped, was reopened because it had keys, or is still
+    /// pending at the request timeout.
+    pub(crate) fn poll_drop_waiters(&mut self) {
+        if self.catalog_changes.drop_waiters.is_empty() {
+            return;
+        }
+        let (now, timeout, known) =
+            (self.env.now(), self.env.config().request_timeout, self.raft.view_as_of());
+        let mut replies = Vec::new();
+        for DropWaiter { ticket, id, as_of, reply } in std::mem::take(&mut self.catalog_changes.drop_waiters)
+        {
+            let found = self.raft.catalog().and_then(|catalog| catalog.database_by_id(id));
+            let waits_for = found.and_then(|(_, record)| record.closing());
+            match (found, waits_for) {
+                _ if as_of > known && now.since(ticket.since()) < timeout => {
+                    self.catalog_changes.drop_waiters.push(DropWaiter { ticket, id, as_of, reply });
+                }
+                (None, _) => replies.push((ticket, reply)),
+                (Some((index, _)), None) => {
+                    replies.push((ticket, format!("-{}\r\n", not_empty_error(index)).into()));
+                }
+                (Some(_), Some(_)) if now.since(ticket.since()) < timeout => {
+                    self.catalog_changes.drop_waiters.push(DropWaiter { ticket, id, as_of, reply });
+                }
+                (Some((index, record)), Some(closing)) => {
+                    let holders =
+                        self.raft.catalog().map(|catalog| catalog.holders(record)).unwrap_or_default();
+                    let split =
+                        self.raft.view().split.filter(|_| catalog::state::databases::is_consistent(id));
+                    let child = split.map(|it| format!("{}, which is being split off", it.child));
+                    let pending: Vec<String> =
+                        holders.difference(&closing.acked).map(ToString::to_string).chain(child).collect();
+                    let error = format!(
+                        "-UNKNOWN database {} is being closed; that completes as soon as these have answered: {}{}. There is no need to retry; DATABASE INFO shows the progress\r\n",
+                        index.0,
+                        pending.join(", "),
+                        if closing.force { "" } else { ". If one of them has keys, it stays as it is" }
+                    );
+                    replies.push((ticket, error.into()));
+                }
+            }
+        }
+        for (ticket, reply) in replies {
+            self.reply_to_catalog_change(ticket, &reply);
+        }
+    }
+}
+
+impl Frontend<'_> {
     /// Handles the result of a client's catalog change.
     pub fn handle_catalog_result(&mut self, ticket: ReplyTicket, reply: Result<Bytes, RequestError>) {
         let outcome = reply.map(outcome_of);
@@ -155,7 +265,7 @@ impl Frontend<'_> {
                 Rejection::IndexChanged
                     if request.is_some_and(|(_, spec, _)| spec.id == id::FT_DROPINDEX) =>
                 {
-                    format!("-{}\r\n", crate::search::UNKNOWN_INDEX_TO_DROP)
+                    format!("-{}\r\n", UNKNOWN_INDEX_TO_DROP)
                 }
                 Rejection::IndexChanged if request.is_some() => {
                     return self.state.catalog_changes.overtaken.push((ticket, as_of));
@@ -163,15 +273,15 @@ impl Frontend<'_> {
                 _ => format!("-ERR {}\r\n", reason.text()),
             }),
             Ok(Ok((outcome @ CatalogOutcome::Database { .. }, as_of))) => {
-                if let Some(reply) = self.database_change_reply(ticket, as_of, &outcome) {
-                    self.reply_once_applied(ticket, as_of, reply);
+                if let Some(reply) = self.changer().database_change_reply(ticket, as_of, &outcome) {
+                    self.changer().reply_once_applied(ticket, as_of, reply);
                 }
                 return;
             }
             // The database is being swapped.
             Ok(Ok((CatalogOutcome::SwapConflict, _))) => RequestError::Interrupted.to_resp(),
             Ok(Ok((CatalogOutcome::JobStopping(job), as_of))) => {
-                return self.await_job_stop(ticket, job, as_of);
+                return self.jobs().await_job_stop(ticket, job, as_of);
             }
             Ok(Ok((outcome, as_of))) => {
                 if let Some((_, _, args)) = request.filter(|(_, spec, _)| spec.id == id::CONFIG_SET) {
@@ -186,7 +296,7 @@ impl Frontend<'_> {
                     }
                     _ => custom.unwrap_or_else(|| Bytes::from_static(b"+OK\r\n")),
                 };
-                self.reply_once_applied(ticket, as_of, reply);
+                self.changer().reply_once_applied(ticket, as_of, reply);
                 return;
             }
             Ok(Err(_)) => RequestError::UnknownReply.to_resp(),
@@ -194,30 +304,7 @@ impl Frontend<'_> {
             Err(_) if let Some((_, error)) = deletion => Bytes::from_static(error),
             Err(error) => error.to_resp(),
         };
-        self.reply_to_catalog_change(ticket, &reply);
-    }
-
-    /// Holds a reply back until this node has applied the catalog up to `as_of`.
-    pub(crate) fn reply_once_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {
-        let timeout = self.env.config().request_timeout;
-        self.state.catalog_changes.committed.push(CommittedChange {
-            as_of,
-            deadline: self.env.final_step_start(ticket.since()) + timeout,
-            ticket,
-            reply,
-        });
-    }
-
-    /// Sends the reply to a catalog change, and records it in the slow log if necessary.
-    pub(crate) fn reply_to_catalog_change(&mut self, ticket: ReplyTicket, reply: &[u8]) {
-        if let Some(at) =
-            self.state.catalog_changes.requests.iter().position(|(request, ..)| *request == ticket)
-        {
-            let (_, spec, args) = self.state.catalog_changes.requests.swap_remove(at);
-            let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-            self.record_slow_reply(ticket, ticket.since(), spec, &args);
-        }
-        self.connections.reply(ticket, reply);
+        self.changer().reply_to_catalog_change(ticket, &reply);
     }
 
     /// Completes the catalog changes that this node has applied, or that have reached the request timeout.
@@ -240,7 +327,7 @@ impl Frontend<'_> {
             // its catalog. For other changes, a node can't tell that it is behind.
             let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
             if request.is_some_and(|(_, spec, _)| spec.id == id::SCRIPT_LOAD) {
-                self.reply_to_catalog_change(ticket, &reply);
+                self.changer().reply_to_catalog_change(ticket, &reply);
             } else {
                 self.reply_when_catalog_applied(ticket, as_of, reply);
             }
@@ -255,82 +342,14 @@ impl Frontend<'_> {
         let index = self.connections.of(ticket).filter(|_| is_in_time).map(|client| client.database());
         let Some(((_, spec, args), index)) = request.cloned().zip(index) else {
             let error = b"-TRYAGAIN not executed: another command has just changed the index; retry\r\n";
-            return self.reply_to_catalog_change(ticket, error);
+            return self.changer().reply_to_catalog_change(ticket, error);
         };
         if self.raft.view_as_of() < as_of {
             return self.state.catalog_changes.overtaken.push((ticket, as_of));
         }
         match self.change_of_index(ticket.connection(), index, spec, &shard::op::args_of(&args)) {
-            Ok(change) => self.change_catalog_for(ticket, &CatalogCommand::Index(change), None),
-            Err(error) => self.reply_to_catalog_change(ticket, &crate::search::error_reply(error)),
-        }
-    }
-
-    /// The reply to a DATABASE command, or `None` if the client must wait for a drop to finish.
-    fn database_change_reply(
-        &mut self,
-        ticket: ReplyTicket,
-        as_of: Index,
-        outcome: &CatalogOutcome,
-    ) -> Option<Bytes> {
-        let CatalogOutcome::Database { index: DatabaseIndex(index), id, complete } = *outcome else {
-            return None;
-        };
-        let creates =
-            self.connections.of(ticket).is_some_and(|client| client.current().id == id::DATABASE_CREATE);
-        let reply = if creates { format!(":{index}\r\n").into() } else { Bytes::from_static(b"+OK\r\n") };
-        if complete {
-            return Some(reply);
-        }
-        self.state.catalog_changes.drop_waiters.push(DropWaiter { ticket, id, as_of, reply });
-        None
-    }
-
-    /// Replies to clients whose database has been dropped, was reopened because it had keys, or is still
-    /// pending at the request timeout.
-    pub(crate) fn poll_drop_waiters(&mut self) {
-        if self.state.catalog_changes.drop_waiters.is_empty() {
-            return;
-        }
-        let (now, timeout, known) =
-            (self.env.now(), self.env.config().request_timeout, self.raft.view_as_of());
-        let mut replies = Vec::new();
-        for DropWaiter { ticket, id, as_of, reply } in
-            std::mem::take(&mut self.state.catalog_changes.drop_waiters)
-        {
-            let found = self.raft.catalog().and_then(|catalog| catalog.database_by_id(id));
-            let waits_for = found.and_then(|(_, record)| record.closing());
-            match (found, waits_for) {
-                _ if as_of > known && now.since(ticket.since()) < timeout => {
-                    self.state.catalog_changes.drop_waiters.push(DropWaiter { ticket, id, as_of, reply });
-                }
-                (None, _) => replies.push((ticket, reply)),
-                (Some((index, _)), None) => {
-                    replies.push((ticket, format!("-{}\r\n", not_empty_error(index)).into()));
-                }
-                (Some(_), Some(_)) if now.since(ticket.since()) < timeout => {
-                    self.state.catalog_changes.drop_waiters.push(DropWaiter { ticket, id, as_of, reply });
-                }
-                (Some((index, record)), Some(closing)) => {
-                    let holders =
-                        self.raft.catalog().map(|catalog| catalog.holders(record)).unwrap_or_default();
-                    let split =
-                        self.raft.view().split.filter(|_| catalog::state::databases::is_consistent(id));
-                    let child = split.map(|it| format!("{}, which is being split off", it.child));
-                    let pending: Vec<String> =
-                        holders.difference(&closing.acked).map(ToString::to_string).chain(child).collect();
-                    let error = format!(
-                        "-UNKNOWN database {} is being closed; that completes as soon as these have answered: {}{}. There is no need to retry; DATABASE INFO shows the progress\r\n",
-                        index.0,
-                        pending.join(", "),
-                        if closing.force { "" } else { ". If one of them has keys, it stays as it is" }
-                    );
-                    replies.push((ticket, error.into()));
-                }
-            }
-        }
-        for (ticket, reply) in replies {
-            self.reply_to_catalog_change(ticket, &reply);
+            Ok(change) => self.changer().change_catalog_for(ticket, &CatalogCommand::Index(change), None),
+            Err(error) => self.changer().reply_to_catalog_change(ticket, &crate::search::error_reply(error)),
         }
     }
 }

@@ -8,29 +8,29 @@
 //! If the meta group has no majority, any shard can confirm a database's name instead. No database is swapped
 //! or dropped before every shard has logged a fence.
 
+use crate::connection::Connections;
+use crate::databases::{index_selected_by_name, knows_database, needs_quorum};
 use crate::frontend::Frontend;
+use crate::indexes::{INDEX_UNCONFIRMED, knows_index};
 use crate::scripts::map_reduce::is_map_reduce;
-use base::{DatabaseIndex, GroupId, Index, Revision, Time};
+use crate::swap::Swaps;
+use base::{GroupId, Index, Revision, Time};
 use bytes::Bytes;
-use catalog::Catalog;
 use catalog::state::databases::is_consistent;
 use command::spec::Group;
 use command::{Scope, Spec, id};
+use coordinator::Coordinator;
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
-
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use script::Sha;
 use shard::errors::RequestError;
 use shard::op::{Op, Transaction, Watched, args_of};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 const CATALOG_LAGS: &str =
     "TRYAGAIN not executed: this node's catalog lags behind its cluster's; use another node";
-
-/// The error of a node that can't tell whether an index exists.
-pub(crate) const INDEX_UNCONFIRMED: &str =
-    "TRYAGAIN not executed: this node can't confirm that its list of indexes is current; use another node";
 
 /// The number of keys that `probe_mapping` tries, to find a key whose shard has a majority.
 const PROBE_KEYS: u16 = 1_000;
@@ -66,11 +66,27 @@ enum CatalogSync {
     Done,
 }
 
-impl Frontend<'_> {
+/// A handle that takes clients' commands through the catalog read barrier.
+#[derive(Debug)]
+pub struct CatalogBarrier<'a> {
+    pub(crate) catalog_syncs: &'a mut CatalogSyncs,
+    pub(crate) swaps: &'a Swaps,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+}
+
+impl CatalogBarrier<'_> {
     /// Asks the meta group's leader for its index.
     fn start_catalog_sync(&mut self, id: ClientId) {
-        self.state.catalog_syncs.clients.insert(id, CatalogSync::Querying);
-        self.read(GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
+        self.catalog_syncs.clients.insert(id, CatalogSync::Querying);
+        self.raft.read_op(
+            &mut Io::new(self.env, self.connections),
+            GroupId::META,
+            Waiter::CatalogSync(id),
+            &Op::Catalog(b""),
+        );
     }
 
     /// Confirms the databases that a command selects by name, by a read that a shard rejects if the mapping
@@ -83,28 +99,21 @@ impl Frontend<'_> {
         let Some(((key, group), client)) = served.zip(self.connections.at(connection)) else { return false };
         let queued = client.transaction.commands().iter();
         let watched = queued
-            .map(|(spec, args)| self.index_selected_by_name(spec, &args_of(args)))
-            .chain([self.index_selected_by_name(spec, args)])
+            .map(|(spec, args)| index_selected_by_name(self.raft, spec, &args_of(args)))
+            .chain([index_selected_by_name(self.raft, spec, args)])
             .filter_map(|index| self.raft.database(index?).filter(|id| is_consistent(*id)))
             .map(|database| Watched { database, key: &key, version: Revision::NONE })
             .collect();
         let (id, probe) =
             (client.id(), Transaction { watched, epoch: view.swaps.epoch(), ..Default::default() });
-        self.state.catalog_syncs.clients.insert(id, CatalogSync::Probing);
-        self.read(group, Waiter::CatalogSync(id), &Op::Transaction(probe));
+        self.catalog_syncs.clients.insert(id, CatalogSync::Probing);
+        self.raft.read_op(
+            &mut Io::new(self.env, self.connections),
+            group,
+            Waiter::CatalogSync(id),
+            &Op::Transaction(probe),
+        );
         true
-    }
-
-    /// True if a command must wait until the names and database numbers that it uses are known to be current.
-    /// The command is then parsed again. `Err` holds the command's error reply.
-    pub(crate) fn must_wait_for_mapping(
-        &mut self,
-        connection: ConnectionId,
-        spec: &'static Spec,
-        args: &[&[u8]],
-    ) -> Result<bool, Bytes> {
-        Ok(self.must_sync_catalog(connection, spec, args)?
-            || self.must_wait_for_bound_swap(connection, spec, args).map_err(|error| error.to_resp())?)
     }
 
     /// True if a command names a job, or an unknown script, index or database, and must wait for a catalog
@@ -121,10 +130,10 @@ impl Frontend<'_> {
         let (id, mut lacks_index) = (client.id(), false);
         let knows = if spec.group == Group::Search {
             let index = client.database();
-            lacks_index = !self.knows_index(index, spec, args) || needs_current && spec.is_write();
+            lacks_index = !knows_index(self.raft, index, spec, args) || needs_current && spec.is_write();
             !lacks_index
         } else if spec.scope == Scope::Script {
-            self.knows_script(spec, args[1])
+            knows_script(self.raft, self.coordinator, spec, args[1])
         } else if spec.id == id::EXEC && client.transaction.contains(names_catalog_entry) {
             let (index, queued) = (client.database(), client.transaction.commands().iter());
             let named: Vec<_> = queued
@@ -133,20 +142,22 @@ impl Frontend<'_> {
                 .collect();
             let (others, searches): (Vec<_>, Vec<_>) =
                 named.into_iter().partition(|(spec, _)| spec.group != Group::Search);
-            lacks_index = !searches.iter().all(|(spec, name)| self.knows_index(index, spec, &[b"", name]));
-            !lacks_index && others.iter().all(|(spec, name)| self.knows_script(spec, name))
+            lacks_index =
+                !searches.iter().all(|(spec, name)| knows_index(self.raft, index, spec, &[b"", name]));
+            !lacks_index
+                && others.iter().all(|(spec, name)| knows_script(self.raft, self.coordinator, spec, name))
         } else {
             // A job's state changes without any command, so only the meta group's leader is sure to know it.
             spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
         };
         if knows && !lacks_database && !needs_current {
             // A finished barrier must not be reused: the next unknown name may be newer.
-            self.state.catalog_syncs.forget(id);
+            self.catalog_syncs.forget(id);
             return Ok(false);
         }
-        match self.state.catalog_syncs.clients.get(&id).copied() {
+        match self.catalog_syncs.clients.get(&id).copied() {
             Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut | CatalogSync::Failed)) => {
-                self.state.catalog_syncs.forget(id);
+                self.catalog_syncs.forget(id);
                 // If the barrier has failed, an unknown script just gets its usual error. Other cases need a
                 // retryable error: a job's stale state would look current, a program would create an index
                 // that is reported missing, and ERR wouldn't stop a pipeline.
@@ -191,10 +202,11 @@ impl Frontend<'_> {
                 // A flush must know all search indexes, to drop them.
                 _ => matches!(spec.id, id::FLUSHDB | id::FLUSHALL),
             };
-            let named = self.index_selected_by_name(spec, args).and_then(|index| self.raft.database(index));
+            let named =
+                index_selected_by_name(self.raft, spec, args).and_then(|index| self.raft.database(index));
             let takes_number = matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
                 || matches!(spec.id, id::DATABASE_INFO | id::DATABASE_LIST) && self.env.just_resumed()
-                || uses_selected && self.needs_quorum(client);
+                || uses_selected && needs_quorum(self.raft, client);
             // Without the catalog's quorum, skip the barrier for numbers: a catalog change fails anyway, and
             // a read must still work. A selection by name is always confirmed, because it outlasts its
             // command.
@@ -202,53 +214,22 @@ impl Frontend<'_> {
                 || takes_number && !self.raft.lacks_majority(self.env, GroupId::META)
         };
         // A transaction that has opened a swap has the current mapping.
-        client.transaction.runs_any(spec, args, needs_current) && !self.has_swap(client.id())
+        client.transaction.runs_any(spec, args, needs_current) && !self.swaps.has_swap(client.id())
     }
 
     fn names_unknown_database(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let is_unknown = |spec: &Spec, args: &[&[u8]]| {
             matches!(spec.id, id::SELECT | id::SWAPDB)
-                && !args[1..].iter().all(|arg| self.knows_database(arg))
+                && !args[1..].iter().all(|arg| knows_database(self.raft, arg))
         };
-        self.connections
-            .at(connection)
-            .is_some_and(|it| it.transaction.runs_any(spec, args, is_unknown) && !self.has_swap(it.id()))
-    }
-
-    /// The index that a command selects, if it is a SELECT by name.
-    pub(crate) fn index_selected_by_name(&self, spec: &Spec, args: &[&[u8]]) -> Option<DatabaseIndex> {
-        let is_by_name = spec.id == id::SELECT && command::args::database_index(args[1]).is_err();
-        is_by_name.then(|| self.database_index_of(args[1]))?
-    }
-
-    /// Whether this node's catalog has a database with this number or name.
-    pub(crate) fn knows_database(&self, arg: &[u8]) -> bool {
-        self.database_index_of(arg).is_some_and(|index| self.has_database(index))
-    }
-
-    /// Whether the catalog has a database at `index`, even one that is closing or is local to another node.
-    fn has_database(&self, index: DatabaseIndex) -> bool {
-        self.raft.database(index).is_some()
-            || self.raft.catalog().is_some_and(|meta| meta.databases().contains_key(&index))
-    }
-
-    /// True if this node can resolve the script or function name from its local catalog.
-    pub(crate) fn knows_script(&mut self, spec: &Spec, name: &[u8]) -> bool {
-        match spec.id {
-            id::EVALSHA | id::EVALSHA_RO => {
-                Sha::parse(name).is_none_or(|sha| self.coordinator.script_source(self.raft, sha).is_some())
-            }
-            id::FCALL | id::FCALL_RO => {
-                let name = str::from_utf8(name).unwrap_or_default();
-                self.raft.catalog().is_some_and(|meta| meta.scripts().function(name).is_some())
-            }
-            _ => true,
-        }
+        self.connections.at(connection).is_some_and(|it| {
+            it.transaction.runs_any(spec, args, is_unknown) && !self.swaps.has_swap(it.id())
+        })
     }
 
     /// Handles the leader's index, or a shard's reply to a probe. On an error the barrier ends at once.
     pub fn handle_catalog_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
-        let Some(sync) = self.state.catalog_syncs.clients.get_mut(&client) else { return };
+        let Some(sync) = self.catalog_syncs.clients.get_mut(&client) else { return };
         let index = reply.ok().and_then(|reply| match sync {
             CatalogSync::Probing => Some(0),
             _ => reply[..].try_into().ok().map(u64::from_le_bytes),
@@ -260,7 +241,7 @@ impl Frontend<'_> {
     /// Resumes the clients whose barrier the local catalog has reached.
     pub(crate) fn finish_catalog_syncs(&mut self) {
         let known = self.raft.replica(GroupId::META).map_or(Index::ZERO, |meta| meta.machine().applied());
-        for (client, sync) in &mut self.state.catalog_syncs.clients {
+        for (client, sync) in &mut self.catalog_syncs.clients {
             *sync = match *sync {
                 CatalogSync::Applying(None, _) => CatalogSync::Failed,
                 CatalogSync::Applying(Some(index), _) if index <= known => CatalogSync::Done,
@@ -272,28 +253,42 @@ impl Frontend<'_> {
             }
         }
     }
+}
 
-    /// Returns `index` if this node can serve the database there, and otherwise the error for the client.
-    pub(crate) fn check_database(&self, index: DatabaseIndex) -> Result<DatabaseIndex, Cow<'static, str>> {
-        if self.raft.database(index).is_some() {
-            Ok(index)
-        } else if self.has_database(index) {
-            Err(self.raft.missing_database_error(index))
-        } else {
-            Err(command::Error::DatabaseIndex.text().into_owned().into())
-        }
-    }
-
-    /// Resolves a client's argument, an index or a name, to a database index.
-    pub(crate) fn database_index_of(&self, arg: &[u8]) -> Option<DatabaseIndex> {
-        command::args::database_index(arg).ok().or_else(|| index_in(self.raft.catalog()?, arg))
+impl Frontend<'_> {
+    /// True if a command must wait until the names and database numbers that it uses are known to be current.
+    /// The command is then parsed again. `Err` holds the command's error reply.
+    pub(crate) fn must_wait_for_mapping(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<bool, Bytes> {
+        Ok(self.barrier().must_sync_catalog(connection, spec, args)?
+            || self
+                .swapper()
+                .must_wait_for_bound_swap(connection, spec, args)
+                .map_err(|error| error.to_resp())?)
     }
 }
 
-/// Resolves an index or a name in this catalog.
-pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
-    let by_number = command::args::database_index(arg).ok();
-    by_number.or_else(|| meta.database_by_name(arg).map(|(index, _)| index))
+/// True if this node can resolve the script or function name from its local catalog.
+pub(crate) fn knows_script(
+    raft: &MultiRaft,
+    coordinator: &mut Coordinator,
+    spec: &Spec,
+    name: &[u8],
+) -> bool {
+    match spec.id {
+        id::EVALSHA | id::EVALSHA_RO => {
+            Sha::parse(name).is_none_or(|sha| coordinator.script_source(raft, sha).is_some())
+        }
+        id::FCALL | id::FCALL_RO => {
+            let name = str::from_utf8(name).unwrap_or_default();
+            raft.catalog().is_some_and(|meta| meta.scripts().function(name).is_some())
+        }
+        _ => true,
+    }
 }
 
 /// Whether a command's first argument names a script, a function or a search index.

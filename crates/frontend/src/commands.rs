@@ -12,9 +12,9 @@ use command::Spec;
 use env::request::ConnectionId;
 use std::borrow::Cow;
 
-mod acl;
+pub(crate) mod acl;
 mod admin;
-mod backup;
+pub(crate) mod backup;
 mod client;
 mod client_filter;
 mod client_list;
@@ -42,23 +42,23 @@ impl Frontend<'_> {
         let result = match container {
             _ if spec.group == command::spec::Group::PubSub => self.pubsub_command(connection, spec, args),
             _ if spec.group == command::spec::Group::Search => self.search_command(connection, spec, args),
-            "acl" => self.acl_command(connection, spec, args),
+            "acl" => self.acl_commands().acl_command(connection, spec, args),
             "client" => self.client_command(connection, spec, args),
             "cluster" => self.cluster_command(connection, spec, args),
-            "clusterscan" => self.cluster_scan(connection, args),
+            "clusterscan" => self.scatterer().cluster_scan(connection, args),
             "sentinel" => self.sentinel_command(connection, spec, args),
             "sihai" => self.sihai_command(connection, spec, args),
             "monitor" => {
-                self.begin_monitoring(connection);
+                self.monitoring().begin_monitoring(connection);
                 Ok(())
             }
-            "script" => self.script_command(connection, spec, args),
-            "function" => self.function_command(connection, spec, args),
-            "job" => self.job_command(connection, spec, args),
-            "slowlog" => self.slowlog_command(connection, spec, args),
-            "commandlog" => self.commandlog_command(connection, spec, args),
-            "hotkeys" => self.hotkeys_command(connection, spec, args),
-            "latency" => self.latency_command(connection, spec, args),
+            "script" => self.loader().script_command(connection, spec, args),
+            "function" => self.loader().function_command(connection, spec, args),
+            "job" => self.jobs().job_command(connection, spec, args),
+            "slowlog" => self.diagnostics().slowlog_command(connection, spec, args),
+            "commandlog" => self.diagnostics().commandlog_command(connection, spec, args),
+            "hotkeys" => self.diagnostics().hotkeys_command(connection, spec, args),
+            "latency" => self.diagnostics().latency_command(connection, spec, args),
             "database" => self.database_command(connection, spec, args),
             "debug" => self.debug_command(connection, args),
             "info" | "time" | "lolwut" | "swapdb" | "wait" | "waitaof" | "command" | "config" | "memory" => {
@@ -66,22 +66,15 @@ impl Frontend<'_> {
             }
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "role" | "replicaof" | "slaveof"
             | "failover" | "shutdown" | "module" | "pfselftest" => self.admin_command(connection, spec, args),
-            "migrate" => self.migrate(connection, spec, args).map_err(Cow::Owned),
+            "migrate" => self.migrator().migrate(connection, spec, args).map_err(Cow::Owned),
             "sync" | "psync" => self.sync_command(connection, spec, args),
             "replconf" => self.replconf_command(connection, args),
-            "object" | "xgroup" | "xinfo" | "json.debug" => self.reply_help(connection, container),
+            "object" | "xgroup" | "xinfo" | "json.debug" => self.reply(connection).help(container),
             _ => self.connection_command(connection, spec, args),
         };
         if let Err(text) = result {
-            self.reply_error(connection, text);
+            self.connections.reply_error(connection, text);
         }
-    }
-
-    /// Replies to a container command's HELP subcommand.
-    pub(crate) fn reply_help(&mut self, connection: ConnectionId, container: &str) -> CommandResult {
-        let spec = command::lookup(container.as_bytes()).ok_or("ERR there is no such command")?;
-        self.reply(connection, |reply| command::introspect::help(spec, reply));
-        Ok(())
     }
 }
 

@@ -28,7 +28,7 @@ use status::format::split_address;
 
 mod election_timeout;
 mod lease_reads;
-mod replication;
+pub(crate) mod replication;
 #[cfg(test)]
 mod tests;
 
@@ -149,7 +149,7 @@ impl Frontend<'_> {
         for change in changes {
             change.apply(self.env.config_mut());
         }
-        self.trim_tracking_table();
+        self.invalidator().trim_tracking_table();
         self.connections.stats_mut().set_threshold(self.env.config().latency_threshold);
         let (traffic, config) = (self.connections.traffic(), self.env.config());
         (traffic.large_requests.limits, traffic.large_replies.limits) =

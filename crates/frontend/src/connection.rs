@@ -30,6 +30,7 @@ mod drain;
 pub(crate) mod eviction;
 mod failure;
 mod held_replies;
+pub(crate) mod ids;
 pub(crate) mod info;
 mod input;
 mod libraries;
@@ -39,12 +40,13 @@ mod outage;
 mod output;
 pub(crate) mod oversized;
 pub(crate) mod pause;
-mod prefetch;
+pub(crate) mod prefetch;
 pub(crate) mod reply;
 mod reroute;
 mod retained;
 mod shared_output;
 
+pub(crate) use admission::Admitter;
 pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyState};
 
 /// `Connections::spare`, the scratch buffer for queued replies, is freed once it grows beyond this size.
@@ -526,7 +528,8 @@ impl Connections {
         &mut self.errors
     }
 
-    fn peek(&self, ticket: ReplyTicket) -> Option<&Client> {
+    /// The ticket's client if it is still connected, read-only.
+    pub(crate) fn peek(&self, ticket: ReplyTicket) -> Option<&Client> {
         self.at(ticket.connection()).filter(|client| client.id == ticket.client())
     }
 }

@@ -2,17 +2,14 @@
 
 use crate::frontend::Frontend;
 use crate::scripts::map_reduce::is_map_reduce;
-use base::GroupId;
 use command::Spec;
 use coordinator::commit::CommitOwner;
-use coordinator::commit::flush_marks::add_flush_marks;
-use coordinator::split::{Merge, Replies, Split, merge};
+use coordinator::split::{Replies, Split, merge};
 use env::Io;
-use env::request::{ConnectionId, ReplyTicket};
+use env::request::ConnectionId;
 use shard::errors::RequestError;
-use shard::op::{Invocation, Transaction};
+use shard::op::Invocation;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 
 mod events;
 pub(crate) mod scatter;
@@ -38,35 +35,6 @@ impl Frontend<'_> {
         self.coordinator.batch_split_command(io, self.raft, owner, ticket.since(), invocation, split);
     }
 
-    /// Executes a command atomically on every shard, once for each of `databases`.
-    fn commit_on_all_shards(
-        &mut self,
-        ticket: ReplyTicket,
-        invocation: &Invocation<'_>,
-        databases: &[base::DatabaseId],
-    ) {
-        let mut parts: BTreeMap<GroupId, Transaction<'_>> = BTreeMap::new();
-        let mut groups = Vec::new();
-        for group in self.raft.view().groups_of(invocation.database) {
-            for database in databases {
-                let part = Invocation { database: *database, ..invocation.clone() };
-                parts.entry(group).or_default().commands.push(part);
-                groups.push(group);
-            }
-        }
-        shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
-        add_flush_marks(self.env, self.raft, &mut parts);
-        let Invocation { spec, protocol, .. } = *invocation;
-        let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: Merge::Same };
-        self.coordinator.commit_parts(
-            &mut Io::new(self.env, self.connections),
-            self.raft,
-            owner,
-            ticket.since(),
-            parts,
-        );
-    }
-
     /// Replies to a client's EXEC, pipeline or cross-shard command.
     fn reply_to_commit(&mut self, owner: CommitOwner, replies: Result<Option<Replies<'_>>, &RequestError>) {
         match (owner, replies) {
@@ -86,10 +54,10 @@ impl Frontend<'_> {
                     groups.iter().map(|group| (*group, replies.next(*group))).collect();
                 let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
                 merge(&strategy, spec, protocol, &replies, seed, &mut reply);
-                self.reply_after_flush(ticket, spec, &reply);
+                self.flusher().reply_after_flush(ticket, spec, &reply);
             }
             // A single command has no version checks that could fail.
-            (CommitOwner::Command { ticket, spec, .. }, replies) => self.reply_after_flush(
+            (CommitOwner::Command { ticket, spec, .. }, replies) => self.flusher().reply_after_flush(
                 ticket,
                 spec,
                 &replies.err().unwrap_or(&RequestError::ShardsBusy).to_resp(),

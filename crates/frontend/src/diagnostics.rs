@@ -2,6 +2,13 @@
 //! statistics, traces, DEBUG SLEEP, the status that INFO and the metrics render, the node's history, and the
 //! reports of SIHAI GATHER. None of them changes data.
 
+use crate::connection::Connections;
+use crate::connection::reply::Reply;
+use crate::diagnostics::sleep::Sleepers;
+use crate::diagnostics::slowlog::SlowLog;
+use env::Env;
+use env::request::ConnectionId;
+use multiraft::MultiRaft;
 pub(crate) mod command_stats;
 pub(crate) mod gather;
 pub(crate) mod history;
@@ -15,3 +22,19 @@ pub(crate) mod sleep;
 pub(crate) mod slowlog;
 mod trace;
 pub(crate) mod traffic;
+
+/// A handle that keeps and reports the slow log, latencies, hot keys and traces, and runs DEBUG SLEEP.
+#[derive(Debug)]
+pub struct Diagnostics<'a> {
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) sleepers: &'a mut Sleepers,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl Diagnostics<'_> {
+    pub(crate) fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}

@@ -55,18 +55,22 @@
 //! | fork | `multiraft/src/replica/long_operations.rs`, `shard/src/state_machine/fork.rs` |
 //! | load | `multiraft/src/values.rs`, `shard/src/state_machine/cold.rs` |
 
-use crate::connection::{Client, ReplyState};
-use crate::dispatch::order::Path;
-use crate::dispatch::route::Route;
+use crate::auth::audit::audit;
+use crate::blocking::awaited_groups;
+use crate::connection::{Client, Connections, ReplyState};
+use crate::databases::{invocation_in, knows_database};
+use crate::diagnostics::slowlog::is_slow;
+use crate::dispatch::order::{Path, reject_behind_failure};
+use crate::dispatch::route::{Route, route_with_slot};
 use crate::frontend::Frontend;
 use crate::multi::is_immediate;
 use crate::scripts::map_reduce::is_map_reduce;
+use crate::sentinel::sentinel_rejection;
+use crate::swap::selection::record_unconfirmed_selection;
 use base::GroupId;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
-use catalog::modes;
-use catalog::modes::{CROSS_AVAILABLE, CROSS_MODE};
-use catalog::state::databases::{have_same_mode, is_available};
+use catalog::state::databases::is_available;
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use coordinator::optimistic::{OccOwner, Plan};
@@ -75,17 +79,25 @@ use env::Io;
 use env::request::{ConnectionId, Waiter};
 use shard::errors::NO_REPLICAS;
 use shard::op;
-use shard::op::{Args, Invocation, Op};
+use shard::op::{Invocation, Op};
 use shard::workspace::OwnedInvocation;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-mod order;
+pub(crate) mod order;
 mod pipeline;
-mod read;
+pub(crate) mod read;
 mod restore;
 pub(crate) mod route;
 mod split_read;
+
+impl Connections {
+    /// The connection's user, unless it is unrestricted.
+    pub(crate) fn restricted_user(&self, connection: ConnectionId) -> Option<Arc<Access>> {
+        let client = self.at(connection)?;
+        (!client.unrestricted()).then(|| Arc::clone(client.user()))
+    }
+}
 
 impl Frontend<'_> {
     /// Dispatches a command and records its statistics. Returns false if the command must wait and be parsed
@@ -109,7 +121,11 @@ impl Frontend<'_> {
             self.connections.record_traffic(connection, args);
             self.connections.command_done(connection);
             if !self.state.tracking.is_empty() {
-                self.end_caching(connection, args.first().copied().unwrap_or_default());
+                self.state.tracking.end_caching(
+                    self.connections,
+                    connection,
+                    args.first().copied().unwrap_or_default(),
+                );
             }
         }
         taken
@@ -124,8 +140,22 @@ impl Frontend<'_> {
         let (spec, took) = (client.current(), now.since(client.arrived()));
         let clock = self.env.clock();
         self.connections.stats_mut().record_call(spec, took, failed, || clock.read(now));
-        if self.is_slow(took) {
-            self.record_slow(connection, spec, args, took, Vec::new());
+        if is_slow(self.env, took)
+            && let Some(client) = self.connections.at(connection)
+        {
+            self.state.slow_log.record_slow(self.env, client, spec, args, took, Vec::new());
+        }
+    }
+
+    /// Releases the swap of a client's EXEC, unless the EXEC is still in progress.
+    #[inline]
+    pub(crate) fn release_unused_swap(&mut self, connection: ConnectionId) {
+        if !self.state.swaps.is_empty()
+            && let Some(client) =
+                self.connections.at(connection).filter(|client| !client.transaction.is_executing())
+        {
+            let id = client.id();
+            self.swapper().release_swap(id);
         }
     }
 
@@ -135,25 +165,7 @@ impl Frontend<'_> {
         if spec.id == id::SIHAI_GATHER {
             self.state.history.exclude_command();
         }
-        self.skip_command_stats(connection);
-    }
-
-    /// Rejects a command that can't be resolved or served now, and aborts the client's open transaction.
-    pub(crate) fn reject_command(
-        &mut self,
-        connection: ConnectionId,
-        args: &[&[u8]],
-        error: impl std::fmt::Display,
-    ) {
-        self.env.counters_mut().commands += 1;
-        if let Some(client) = self.connections.get(connection) {
-            client.transaction.abort();
-        }
-        self.reply_error(connection, error);
-        self.skip_command_stats(connection);
-        if let Some(spec) = args.first().and_then(|name| command::lookup(name)) {
-            self.connections.stats_mut().record_rejected(spec);
-        }
+        self.connections.skip_command_stats(connection);
     }
 
     /// Looks up the command and checks that it can be served now. Otherwise replies with the error and
@@ -161,14 +173,13 @@ impl Frontend<'_> {
     #[inline]
     fn resolve_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<&'static Spec> {
         match command::resolve(args) {
-            Ok(spec) => match self
-                .sentinel_rejection(connection, spec, args)
+            Ok(spec) => match sentinel_rejection(self.connections, self.env, connection, spec, args)
                 .or_else(|| self.available_rejection(connection, spec))
             {
                 None => return Some(spec),
-                Some(why) => self.reject_command(connection, args, why),
+                Some(why) => self.connections.reject_command(self.env, connection, args, why),
             },
-            Err(error) => self.reject_command(connection, args, error),
+            Err(error) => self.connections.reject_command(self.env, connection, args, error),
         }
         None
     }
@@ -181,7 +192,9 @@ impl Frontend<'_> {
         args: &[&[u8]],
         may_wait: bool,
     ) -> bool {
-        if self.state.startup.is_loading() && !self.is_served_while_loading(connection, args) {
+        if self.state.startup.is_loading()
+            && !self.state.startup.is_served_while_loading(self.connections, self.env, connection, args)
+        {
             return self.hold_or_reject_while_loading(connection, args);
         }
         let Some(spec) = self.resolve_command(connection, args) else { return true };
@@ -207,7 +220,7 @@ impl Frontend<'_> {
             return false;
         }
         let routed =
-            (spec.scope == Scope::Keys && !is_queued).then(|| self.route_with_slot(index, spec, args));
+            (spec.scope == Scope::Keys && !is_queued).then(|| route_with_slot(self.raft, index, spec, args));
         let route = routed.as_ref().map(|(route, _)| route);
         let path =
             if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route, may_wait) };
@@ -222,14 +235,24 @@ impl Frontend<'_> {
             self.record_rejected(connection, spec);
             return true;
         }
-        if !is_queued && self.state.pause.is_on() && self.must_pause(connection, spec, args) {
+        if !is_queued
+            && self.state.pause.is_on()
+            && self.state.pause.must_pause(
+                self.connections,
+                self.raft,
+                self.coordinator,
+                connection,
+                spec,
+                args,
+            )
+        {
             // The command is counted when it is parsed again.
             self.env.counters_mut().commands -= 1;
             return false;
         }
         if self.reject_by_state(connection, spec)
-            || self.refuse_if_retaining(connection, spec, args)
-            || (has_failed && self.reject_behind_failure(connection, spec))
+            || self.admitter().refuse_if_retaining(connection, spec, args)
+            || (has_failed && reject_behind_failure(self.connections, self.env, connection, spec))
         {
             self.record_rejected(connection, spec);
             return true;
@@ -239,7 +262,7 @@ impl Frontend<'_> {
         let args = converted.as_deref().unwrap_or(args);
         if is_queued {
             self.queue_command(connection, spec, args);
-            self.skip_command_stats(connection);
+            self.connections.skip_command_stats(connection);
             return true;
         }
         let Some((route, key_slot)) = &routed else {
@@ -253,9 +276,9 @@ impl Frontend<'_> {
             return false;
         }
         if !self.state.monitors.is_empty() && !is_repeated {
-            self.feed_monitors(connection, spec, args);
+            self.monitoring().feed_monitors(connection, spec, args);
         }
-        self.count_accesses(index, *key_slot, spec, args);
+        self.state.history.count_accesses(self.raft, index, *key_slot, spec, args);
         true
     }
 
@@ -275,7 +298,7 @@ impl Frontend<'_> {
                 self.env.counters_mut().commands -= 1;
                 return false;
             }
-            Err(_) if spec.id == id::SELECT && self.knows_database(args[1]) => true,
+            Err(_) if spec.id == id::SELECT && knows_database(self.raft, args[1]) => true,
             Err(error) => {
                 self.reject_for_catalog(connection, spec, args, &error);
                 return true;
@@ -283,13 +306,13 @@ impl Frontend<'_> {
         };
         if self.connections.at(connection).is_some_and(|client| !client.reroute.has_backlog()) {
             if !self.state.monitors.is_empty() {
-                self.feed_monitors(connection, spec, args);
+                self.monitoring().feed_monitors(connection, spec, args);
             }
-            self.audit(connection, spec, args);
+            audit(self.connections, self.env, connection, spec, args);
         }
         self.dispatch_keyless(connection, spec, args, path);
         if is_unconfirmed {
-            self.record_unconfirmed_selection(connection, args[1]);
+            record_unconfirmed_selection(self.connections, self.raft, connection, args[1]);
         }
         true
     }
@@ -298,12 +321,13 @@ impl Frontend<'_> {
     /// epoch or database, or for this node's first permission to publish.
     #[inline]
     fn must_wait_for_route(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
-        if !self.record_route(connection, spec) {
+        if !self.connections.record_route(self.raft, connection, spec) {
             self.connections.suspend(connection);
             return true;
         }
-        self.state.split_hold.is_on() && self.must_wait_for_split(connection, spec, args)
-            || self.must_wait_for_swap(connection, spec)
+        self.state.split_hold.is_on() && self.split_holder().must_wait_for_split(connection, spec, args)
+            || self.state.swap_hold.is_on(&self.state.swaps, self.raft.view())
+                && self.swapper().must_wait_for_swap(connection, spec)
             || self.must_wait_to_publish(connection, spec)
     }
 
@@ -351,7 +375,7 @@ impl Frontend<'_> {
             _ if spec.group == Group::Transactions => self.transaction_command(connection, spec, args),
             Scope::Keys => unreachable!("it has a route"),
             Scope::Cluster if spec.group == Group::Search => self.run_node_command(connection, spec, args),
-            Scope::Cluster => self.scatter(connection, spec, args),
+            Scope::Cluster => self.scatterer().scatter(connection, spec, args),
             Scope::Connection | Scope::Node => self.run_node_command(connection, spec, args),
         }
     }
@@ -363,12 +387,12 @@ impl Frontend<'_> {
             if let Some(client) = self.connections.get(connection) {
                 client.transaction.abort();
             }
-            self.reply_error(connection, NO_REPLICAS);
+            self.connections.reply_error(connection, NO_REPLICAS);
             return true;
         }
-        if self.violates_subscribe_mode(connection, spec) {
+        if self.state.subscriptions.violates_subscribe_mode(self.connections, connection, spec) {
             let name = spec.name;
-            self.reply_error(
+            self.connections.reply_error(
                 connection,
                 format_args!(
                     "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
@@ -378,13 +402,6 @@ impl Frontend<'_> {
             return true;
         }
         false
-    }
-
-    /// Keeps the current reply (a rejection, or QUEUED) from being counted as a call.
-    pub(crate) fn skip_command_stats(&mut self, connection: ConnectionId) {
-        if let Some(client) = self.connections.get(connection) {
-            client.set_reply_state(ReplyState::Unanswered);
-        }
     }
 
     /// Dispatches a command along its route. Returns false if a read must wait for held replies.
@@ -404,23 +421,26 @@ impl Frontend<'_> {
             }
         };
         let Some(invocation) = self.invocation(connection, spec, args) else { return true };
-        if spec.flags.has(command::Flags::BLOCKING) && self.block(connection, &[group], false, &invocation) {
+        if spec.flags.has(command::Flags::BLOCKING)
+            && self.blocking().block(connection, &[group], false, &invocation)
+        {
             return true;
         }
         if spec.is_write() {
             self.submit_write(connection, group, &Op::Command(invocation));
             if self.raft.is_tracking() {
-                let observed = self.observes_changes(group);
-                self.track_write(connection, observed, spec, args);
+                let observed = self.state.tracking.observes_changes(self.raft, group);
+                self.invalidator().track_write(connection, observed, spec, args);
             }
             return true;
         }
-        let tracked = !self.state.tracking.is_empty() && self.track_read(connection, spec, args);
-        let is_taken = self.submit_read(connection, group, &invocation);
+        let tracked =
+            !self.state.tracking.is_empty() && self.invalidator().track_read(connection, spec, args);
+        let is_taken = self.shard_reader().submit_read(connection, group, &invocation);
         if tracked && is_taken {
             self.connections.track_reply(connection);
-            if !self.observes_changes(group) {
-                self.invalidate_read(connection, spec, args);
+            if !self.state.tracking.observes_changes(self.raft, group) {
+                self.invalidator().invalidate_read(connection, spec, args);
             }
         }
         is_taken
@@ -434,15 +454,16 @@ impl Frontend<'_> {
         split: &Split<'_>,
     ) -> bool {
         let Some(invocation) = self.invocation(connection, spec, args) else { return true };
-        let tracked =
-            !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
-        if spec.is_write() || !self.read_at_local_leaders(connection, &invocation, split) {
+        let tracked = !self.state.tracking.is_empty()
+            && !spec.is_write()
+            && self.invalidator().track_read(connection, spec, args);
+        if spec.is_write() || !self.shard_reader().read_at_local_leaders(connection, &invocation, split) {
             if self.connections.at(connection).is_some_and(Client::has_held_replies) {
                 return false;
             }
             self.commit_split_command(connection, &invocation, split);
         }
-        self.track_cross_shard(connection, spec, args, tracked);
+        self.invalidator().track_cross_shard(connection, spec, args, tracked);
         true
     }
 
@@ -452,7 +473,7 @@ impl Frontend<'_> {
             return self.call_map_reduce(connection, spec, args);
         }
         if let Some(index) = self.connections.get(connection).map(|client| client.database()) {
-            self.record_key_accesses(index, spec, args);
+            self.state.history.record_key_accesses(self.raft, index, spec, args);
         }
         match path {
             Path::Collect => self.collect_script(connection, spec, args),
@@ -460,19 +481,13 @@ impl Frontend<'_> {
         }
     }
 
-    /// The connection's user, unless it is unrestricted.
-    pub(crate) fn restricted_user(&mut self, connection: ConnectionId) -> Option<Arc<Access>> {
-        let client = self.connections.get(connection)?;
-        (!client.unrestricted()).then(|| Arc::clone(client.user()))
-    }
-
     /// Runs a script, or a command that must see keys of several shards at once, as an optimistic
     /// transaction.
     fn dispatch_optimistic(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         let Some(invocation) = self.invocation(connection, spec, args) else { return };
         if spec.flags.has(command::Flags::BLOCKING) {
-            let groups = self.awaited_groups(&invocation);
-            if self.block(connection, &groups, true, &invocation) {
+            let groups = awaited_groups(self.raft, &invocation);
+            if self.blocking().block(connection, &groups, true, &invocation) {
                 return;
             }
         }
@@ -480,19 +495,19 @@ impl Frontend<'_> {
         let tracked = !is_script
             && !self.state.tracking.is_empty()
             && !spec.is_write()
-            && self.track_read(connection, spec, args);
+            && self.invalidator().track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
         let can_batch = self.can_batch_script(connection, spec, args);
         self.connections.get(connection).into_iter().for_each(Client::suspend_without_batch);
         let requests = vec![OwnedInvocation::of(&invocation)];
-        let user = self.restricted_user(connection);
+        let user = self.connections.restricted_user(connection);
         let plan = Plan {
             owner: OccOwner::Client(ticket),
             since: self.connections.timeout_start(ticket),
             requests,
             watched: Vec::new(),
             user,
-            is_tracking: is_script && self.caches_replies(connection),
+            is_tracking: is_script && self.state.tracking.caches_replies(self.connections, connection),
             can_batch,
             guards: Default::default(),
             receipt: None,
@@ -500,9 +515,9 @@ impl Frontend<'_> {
         self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
         if is_script {
             // A script's reads are known only after it has run.
-            return self.track_script_reply(connection);
+            return self.invalidator().track_script_reply(connection);
         }
-        self.track_cross_shard(connection, spec, args, tracked);
+        self.invalidator().track_cross_shard(connection, spec, args, tracked);
     }
 
     /// Binds a command to the connection's database and protocol. On failure, replies with the error and
@@ -515,59 +530,17 @@ impl Frontend<'_> {
     ) -> Option<Invocation<'a>> {
         let client = self.connections.get(connection)?;
         let (index, protocol) = (client.database(), client.protocol());
-        match self.invocation_in(index, protocol, spec, args) {
+        match invocation_in(self.env, self.raft, index, protocol, spec, args) {
             Ok(invocation) => Some(invocation),
             Err(error) => {
-                self.reply_error(connection, error);
+                self.connections.reply_error(connection, error);
                 None
             }
         }
     }
 
-    /// Binds a command to a database and protocol, and checks it against the database's mode and the write
-    /// size limit. The error is the client's reply.
-    pub(crate) fn invocation_in<'a>(
-        &self,
-        index: base::DatabaseIndex,
-        protocol: resp::Protocol,
-        spec: &'static Spec,
-        args: &[&'a [u8]],
-    ) -> Result<Invocation<'a>, Cow<'static, str>> {
-        let error_text = |error: command::Error| Cow::Owned(error.text().into_owned());
-        let Some(database) = self.raft.database(index) else {
-            return Err(self.raft.missing_database_error(index));
-        };
-        let target = match spec.target(args).map_err(error_text)? {
-            None => None,
-            Some(other) => match self.raft.database(other) {
-                Some(id) if !have_same_mode(database, id) => return Err(CROSS_MODE.into()),
-                Some(id) => Some(id).filter(|id| *id != database),
-                None => return Err(error_text(command::Error::DatabaseIndex)),
-            },
-        };
-        if target.is_some() && is_available(database) {
-            return Err(CROSS_AVAILABLE.into());
-        }
-        if let Some(rejection) = modes::rejection(database, spec, args) {
-            return Err(rejection.into());
-        }
-        if spec.is_write() {
-            let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-            let bytes_max = self.env.config().write_bytes_max;
-            if bytes > bytes_max {
-                let name = spec.name;
-                return Err(Cow::Owned(format!(
-                    "ERR '{name}' was not executed: its {bytes} bytes exceed write-bytes-max ({bytes_max}). Split it"
-                )));
-            }
-        }
-        let dialect = self.env.dialect();
-        let epoch = self.raft.mapping_epoch(database);
-        Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
-    }
-
     fn submit_write(&mut self, connection: ConnectionId, group: GroupId, op: &Op<'_>) {
-        self.forward_waiting_reads(connection, group);
+        self.shard_reader().forward_waiting_reads(connection, group);
         let ticket = self.connections.ticket(connection, Some(group));
         self.write(group, Waiter::Client(ticket), op);
     }

@@ -18,8 +18,10 @@ use crate::diagnostics::monitor::Monitors;
 use crate::diagnostics::rates::Rates;
 use crate::diagnostics::sleep::Sleepers;
 use crate::diagnostics::slowlog::SlowLog;
+use crate::flushes::Flushes;
 use crate::jobs::JobWaiters;
 use crate::migrate::Migrations;
+use crate::operation_ids::OperationIds;
 use crate::pubsub::{Streams, Subscriptions};
 use crate::scripts::ScriptLoads;
 use crate::sentinel::Sentinel;
@@ -37,6 +39,8 @@ use env::request::Waiter;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::op::Op;
+
+mod components;
 
 /// The state of the front end's features. The contents of each field are private to the module that defines
 /// its type.
@@ -57,6 +61,7 @@ pub struct FrontendState {
     pub(crate) closed_in_exec: crate::multi::ClosedInExec,
     pub(crate) scatter: Scatters,
     pub(crate) searches: crate::search::Searches,
+    pub(crate) flushes: Flushes,
     pub(crate) script_loads: ScriptLoads,
     pub(crate) blocked: BlockedClients,
     pub(crate) waits: Waits,
@@ -76,8 +81,7 @@ pub struct FrontendState {
     pub(crate) gathers: Gathers,
     pub(crate) sentinel: Sentinel,
     pub(crate) readiness: Readiness,
-    /// The last id that `next_operation_id` has returned.
-    last_operation_id: u64,
+    pub(crate) operation_ids: OperationIds,
 }
 
 /// The front end for the duration of one call: its state, and the layers below it.
@@ -111,6 +115,7 @@ impl FrontendState {
             closed_in_exec: Default::default(),
             scatter: Scatters::default(),
             searches: Default::default(),
+            flushes: Flushes::default(),
             script_loads: ScriptLoads::default(),
             blocked: BlockedClients::default(),
             waits: Waits::default(),
@@ -130,7 +135,7 @@ impl FrontendState {
             gathers: Gathers::default(),
             sentinel: Sentinel::default(),
             readiness: Readiness::default(),
-            last_operation_id: 0,
+            operation_ids: OperationIds::default(),
         }
     }
 
@@ -147,12 +152,6 @@ impl FrontendState {
     /// Whether the node is starting, and answers LOADING.
     pub fn is_loading(&self) -> bool {
         self.startup.is_loading()
-    }
-
-    /// A new id for a scatter, a search, a swap, a migration, an export, a gather or a partial reply.
-    pub(crate) fn next_operation_id(&mut self) -> u64 {
-        self.last_operation_id += 1;
-        self.last_operation_id
     }
 }
 
@@ -176,31 +175,31 @@ impl<'a> Frontend<'a> {
         self.close_idle_clients();
         self.evict_clients();
         self.tick_closed_in_exec();
-        self.tick_sync_waits();
-        self.tick_job_waiters();
+        self.wait_commands().tick_sync_waits();
+        self.jobs().tick_job_waiters();
         self.tick_searches();
-        self.tick_tracking();
-        self.tick_blocked();
+        self.invalidator().tick();
+        self.blocking().tick();
         self.tick_outage();
-        self.tick_script_loads();
-        self.tick_pause();
-        self.tick_split_hold();
-        self.refresh_swap_hold();
-        self.tick_sleepers();
+        self.state.script_loads.tick(self.env);
+        self.state.pause.tick(self.connections, self.env, self.raft);
+        self.split_holder().tick();
+        self.swapper().refresh_swap_hold();
+        self.diagnostics().tick_sleepers();
         self.connections.tick_output();
         self.connections.tick_admission();
-        self.refuse_overdue_input();
+        self.admitter().refuse_overdue_input();
         self.connections.tick_memory_backoffs();
         self.tick_broadcasts();
         self.with_pubsub(|it| it.tick_streams());
         self.resume_publishers();
         self.exporter().tick_exports();
-        self.tick_backups();
+        self.backup_commands().tick();
         self.exporter().tick_followers();
         self.tick_gathers();
-        self.tick_hot_keys();
-        self.tick_history();
-        self.tick_rates();
+        self.diagnostics().tick_hot_keys();
+        self.state.history.tick(&self.state.startup, self.connections, self.env, self.raft);
+        self.state.rates.tick(self.env, self.raft);
         self.tick_startup();
         self.tick_readiness();
         self.tick_sentinel();
@@ -208,24 +207,24 @@ impl<'a> Frontend<'a> {
 
     /// Sends invalidations and the replication stream, and answers the clients that wait for the catalog.
     pub fn flush_notifications(&mut self) {
-        self.flush_invalidations();
+        self.invalidator().flush_invalidations();
         self.exporter().flush_replication_stream();
-        self.ack_catalog_applied();
-        self.advance_swaps();
-        self.poll_local_fences();
-        self.poll_placement_changes();
+        self.state.broadcasts.ack_catalog_applied(self.env, self.raft);
+        self.swapper().advance_swaps();
+        self.swapper().poll_local_fences();
+        self.placer().poll_placement_changes();
         self.poll_catalog_changes();
-        self.finish_catalog_syncs();
+        self.barrier().finish_catalog_syncs();
         if self.env.tracer().is_on() {
-            self.finish_traces();
+            self.diagnostics().finish_traces();
         }
-        self.poll_drop_waiters();
-        self.poll_job_waiters();
+        self.changer().poll_drop_waiters();
+        self.jobs().poll_job_waiters();
     }
 
     /// Hands the clients' output to the driver.
     pub fn flush_replies(&mut self, out: &mut Outbox<Effect>) {
-        self.schedule_refused_clients();
+        self.connections.schedule_refused_clients(self.env, self.raft);
         self.env.counters_mut().clients = self.connections.len() as u64;
         let mut limits = self.env.config().output_limits;
         if let Some(allowance) = self

@@ -3,14 +3,20 @@
 //!
 //! Every subcommand that names a job has passed a catalog read barrier, so all nodes give the same answer.
 
-use crate::connection::reply::CommandResult;
-use crate::frontend::Frontend;
+use crate::catalog_change::{CatalogChanger, CatalogChanges};
+use crate::connection::Connections;
+use crate::connection::reply::{CommandResult, Reply};
+use crate::diagnostics::slowlog::SlowLog;
+use crate::scripts::{ScriptLoader, ScriptLoads};
+use available::Replicator;
 use base::{Duration, Index, JobId, Time};
 use catalog::command::CatalogCommand;
 use catalog::jobs::{Control, Job, JobChange, Phase};
 use command::Spec;
-use env::ReplySink;
+use coordinator::Coordinator;
 use env::request::{ConnectionId, ReplyTicket};
+use env::{Env, ReplySink};
+use multiraft::MultiRaft;
 use resp::{Frame, Writer};
 use std::borrow::Cow;
 
@@ -34,7 +40,21 @@ struct JobWaiter {
     stop: Option<Index>,
 }
 
-impl Frontend<'_> {
+/// A handle that runs the JOB commands, and answers the clients that wait for a job.
+#[derive(Debug)]
+pub(crate) struct JobCommands<'a> {
+    pub(crate) job_waiters: &'a mut JobWaiters,
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) script_loads: &'a mut ScriptLoads,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+    pub(crate) available: &'a Replicator,
+}
+
+impl JobCommands<'_> {
     pub(crate) fn job_command(
         &mut self,
         connection: ConnectionId,
@@ -43,7 +63,7 @@ impl Frontend<'_> {
     ) -> CommandResult {
         let control = match spec.short_name() {
             "start" => return self.start_job(connection, args),
-            "help" => return self.reply_help(connection, "job"),
+            "help" => return self.reply(connection).help("job"),
             "list" => return self.list_jobs(connection),
             "status" | "result" | "errors" => {
                 return self.describe_job(connection, spec.short_name(), args[2]);
@@ -56,13 +76,17 @@ impl Frontend<'_> {
             _ => Control::Rate(start::count(args[3], "RATE")?),
         };
         let id = self.find_job(connection, args[2])?;
-        self.change_catalog(connection, args, &CatalogCommand::Job(JobChange::Control(id, control)));
+        self.changer().change_catalog(
+            connection,
+            args,
+            &CatalogCommand::Job(JobChange::Control(id, control)),
+        );
         Ok(())
     }
 
     /// The job of this name, if the client may see it.
     fn find_job(&mut self, connection: ConnectionId, name: &[u8]) -> Result<JobId, Cow<'static, str>> {
-        let user = self.restricted_user(connection);
+        let user = self.connections.restricted_user(connection);
         let shown = name[..name.len().min(catalog::jobs::NAME_BYTES_MAX)].escape_ascii();
         match self.raft.catalog().and_then(|catalog| catalog.jobs().named(name)) {
             None => Err(format!("ERR no such job '{shown}'").into()),
@@ -74,7 +98,7 @@ impl Frontend<'_> {
     }
 
     fn list_jobs(&mut self, connection: ConnectionId) -> CommandResult {
-        let user = self.restricted_user(connection);
+        let user = self.connections.restricted_user(connection);
         let Some(catalog) = self.raft.catalog() else {
             return Err("ERR this node has no catalog yet".into());
         };
@@ -82,7 +106,7 @@ impl Frontend<'_> {
             |job: &&Job| user.as_ref().is_none_or(|user| *user.name() == job.definition.spec.user);
         let jobs = catalog.jobs().all().filter(is_visible);
         let reply = Frame::Array(jobs.map(|job| Frame::Map(describe::summary(catalog, job))).collect());
-        self.reply(connection, |to| to.frame(&reply));
+        self.reply(connection).with(|to| to.frame(&reply));
         Ok(())
     }
 
@@ -103,7 +127,7 @@ impl Frontend<'_> {
                 return Err(format!("ERR job '{name}' has no result, because it is {state}{cause}").into());
             }
         };
-        self.reply(connection, |to| to.frame(&reply));
+        self.reply(connection).with(|to| to.frame(&reply));
         Ok(())
     }
 
@@ -114,7 +138,7 @@ impl Frontend<'_> {
         let deadline = millis.map(|millis| self.env.now() + Duration::from_millis(millis.min(1 << 40)));
         let ticket = self.connections.ticket(connection, None);
         self.connections.suspend(connection);
-        self.state.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: None });
+        self.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: None });
         self.tick_job_waiters();
         Ok(())
     }
@@ -123,56 +147,70 @@ impl Frontend<'_> {
     /// stopped.
     pub(crate) fn await_job_stop(&mut self, ticket: ReplyTicket, job: JobId, as_of: Index) {
         if base::bug!(self.env.config().bugs.job_stop_skips_fences) {
-            return self.reply_to_catalog_change(ticket, b"+OK\r\n");
+            return self.changer().reply_to_catalog_change(ticket, b"+OK\r\n");
         }
         let deadline = Some(ticket.since() + self.env.config().request_timeout);
-        self.state.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: Some(as_of) });
+        self.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: Some(as_of) });
         self.tick_job_waiters();
     }
 
     /// Answers the waiting clients, if the catalog has changed.
     #[inline]
     pub(crate) fn poll_job_waiters(&mut self) {
-        if !self.state.job_waiters.waiters.is_empty()
-            && self.state.job_waiters.checked != self.raft.view_as_of()
-        {
+        if !self.job_waiters.waiters.is_empty() && self.job_waiters.checked != self.raft.view_as_of() {
             self.tick_job_waiters();
         }
     }
 
     /// Answers the clients whose job has stopped or whose time is up, and forgets disconnected clients.
     pub(crate) fn tick_job_waiters(&mut self) {
-        self.state.job_waiters.checked = self.raft.view_as_of();
-        for waiter in std::mem::take(&mut self.state.job_waiters.waiters) {
-            match self.reply_for(&waiter) {
-                Some(reply) => self.reply_to_catalog_change(waiter.ticket, &reply),
+        self.job_waiters.checked = self.raft.view_as_of();
+        for waiter in std::mem::take(&mut self.job_waiters.waiters) {
+            match reply_for(self.env, self.raft, &waiter) {
+                Some(reply) => self.changer().reply_to_catalog_change(waiter.ticket, &reply),
                 None if waiter.stop.is_some() || self.connections.is_connected(waiter.ticket) => {
-                    self.state.job_waiters.waiters.push(waiter)
+                    self.job_waiters.waiters.push(waiter)
                 }
                 None => {}
             }
         }
     }
 
-    /// The reply to a waiting client, unless it must wait longer.
-    fn reply_for(&self, waiter: &JobWaiter) -> Option<Vec<u8>> {
-        let job = self.raft.catalog()?.jobs().get(waiter.job);
-        let is_late = waiter.deadline.is_some_and(|at| at <= self.env.now());
-        let mut reply = Vec::new();
-        let mut to = Writer::new(&mut reply, resp::Protocol::Resp2);
-        match (waiter.stop, job) {
-            // A job leaves a stopping phase only after all fences are logged, even if it was resumed since.
-            (Some(as_of), _) if as_of <= self.raft.view_as_of() && job.is_none_or(|job| !job.phase.is_stopping()) => to.ok(),
-            (Some(_), _) if is_late => to.error(
-                "UNKNOWN the job is being stopped, but not all its shards have confirmed that, so it may still \
-                 write there. There is no need to retry; JOB WAIT returns once it has stopped",
-            ),
-            (None, None) => to.error("ERR the job was deleted"),
-            (None, Some(job)) if is_late || job.phase == Phase::Paused || job.phase.has_ended() => {
-                to.text(job.phase.name())
-            }
-            _ => return None,
-        }
-        Some(reply)
+    fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
     }
+
+    fn loader(&mut self) -> ScriptLoader<'_> {
+        let Self { script_loads, catalog_changes, slow_log, connections, env, raft, coordinator, .. } = self;
+        ScriptLoader { script_loads, catalog_changes, slow_log, connections, env, raft, coordinator }
+    }
+
+    fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}
+
+/// The reply to a waiting client, unless it must wait longer.
+fn reply_for(env: &Env, raft: &MultiRaft, waiter: &JobWaiter) -> Option<Vec<u8>> {
+    let job = raft.catalog()?.jobs().get(waiter.job);
+    let is_late = waiter.deadline.is_some_and(|at| at <= env.now());
+    let mut reply = Vec::new();
+    let mut to = Writer::new(&mut reply, resp::Protocol::Resp2);
+    match (waiter.stop, job) {
+        // A job leaves a stopping phase only after all fences are logged, even if it was resumed since.
+        (Some(as_of), _) if as_of <= raft.view_as_of() && job.is_none_or(|job| !job.phase.is_stopping()) => {
+            to.ok()
+        }
+        (Some(_), _) if is_late => to.error(
+            "UNKNOWN the job is being stopped, but not all its shards have confirmed that, so it may still \
+             write there. There is no need to retry; JOB WAIT returns once it has stopped",
+        ),
+        (None, None) => to.error("ERR the job was deleted"),
+        (None, Some(job)) if is_late || job.phase == Phase::Paused || job.phase.has_ended() => {
+            to.text(job.phase.name())
+        }
+        _ => return None,
+    }
+    Some(reply)
 }

@@ -4,15 +4,19 @@
 //! I/O). It then deletes the keys that the target has accepted and that are unchanged since they were read. A
 //! changed key stays, and the client gets an error, so no acknowledged write is lost.
 
-use crate::frontend::Frontend;
+use crate::connection::Connections;
+use crate::diagnostics::slowlog::SlowLog;
+use crate::operation_ids::OperationIds;
+use crate::swap::Swaps;
 use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
 use command::Spec;
 use command::families::migrate::Migrate;
 use coordinator::split;
-use env::Io;
 use env::api::{Effect, MigrateOutcome};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use resp::{Frame, Protocol, Writer};
 use shard::errors::RequestError;
 use shard::op::{Args, Invocation, Op, Transaction, Watched, encode_op};
@@ -107,7 +111,19 @@ impl Migration {
     }
 }
 
-impl Frontend<'_> {
+/// A handle that takes migrations through their stages.
+#[derive(Debug)]
+pub struct Migrator<'a> {
+    pub(crate) migrations: &'a mut Migrations,
+    pub(crate) swaps: &'a Swaps,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) operation_ids: &'a mut OperationIds,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl Migrator<'_> {
     /// Begins a MIGRATE. The client is answered when it ends.
     pub(crate) fn migrate(
         &mut self,
@@ -120,7 +136,7 @@ impl Frontend<'_> {
         let index = client.database();
         let database =
             self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
-        if self.state.migrations.active.len() >= MIGRATIONS_MAX {
+        if self.migrations.active.len() >= MIGRATIONS_MAX {
             return Err(format!(
                 "TRYAGAIN not executed: {MIGRATIONS_MAX} migrations are in progress on this node (migrations-max); retry"
             ));
@@ -141,27 +157,27 @@ impl Frontend<'_> {
         let ticket = self.connections.ticket(connection, None);
         // Later commands must find the keys gone.
         self.connections.suspend(connection);
-        let migration_id = self.state.next_operation_id();
+        let migration_id = self.operation_ids.allocate();
         let migration = Migration {
             ticket,
             spec,
             args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
             database,
-            epoch: self.client_epoch(connection, database),
+            epoch: self.swaps.client_epoch(self.connections, self.raft, connection, database),
             copies: migrate.copies,
             keys,
             stage: Stage::Versions,
             pending: 0,
             failed: None,
         };
-        self.state.migrations.active.insert(migration_id, migration);
+        self.migrations.active.insert(migration_id, migration);
         self.read_migrating_keys(migration_id);
         Ok(())
     }
 
     /// Reads the keys from their shards: their versions or their values, depending on the stage.
     fn read_migrating_keys(&mut self, migration_id: u64) {
-        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
+        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
         let (stage, database) = (migration.stage, (migration.database, migration.epoch));
         let mut groups: BTreeMap<GroupId, Vec<Bytes>> = BTreeMap::new();
         for entry in &migration.keys {
@@ -202,7 +218,7 @@ impl Frontend<'_> {
 
     /// Handles a shard's reply. `at` is the group for a read, and the key's position for a deletion.
     pub fn handle_migration_reply(&mut self, migration_id: u64, at: u32, reply: Result<Bytes, RequestError>) {
-        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
+        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
         migration.pending = migration.pending.saturating_sub(1);
         match (reply, migration.stage) {
             (Err(error), _) => migration.fail(error.to_resp()),
@@ -262,7 +278,7 @@ impl Frontend<'_> {
 
     /// Starts a migration's next stage, once all replies of the current stage have arrived.
     fn advance_migration(&mut self, migration_id: u64) {
-        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
+        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
         match migration.stage {
             Stage::Versions | Stage::Values if migration.failed.is_some() => self.end_migration(migration_id),
             Stage::Versions => {
@@ -298,7 +314,7 @@ impl Frontend<'_> {
 
     /// Handles the driver's result of the transfer to the target.
     pub fn handle_migration_transfer(&mut self, migration_id: u64, outcome: MigrateOutcome) {
-        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
+        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
         let (replies, broke) = match outcome {
             MigrateOutcome::Unreachable => {
                 migration.fail(Bytes::from_static(b"-IOERR error or timeout connecting to the client\r\n"));
@@ -346,7 +362,7 @@ impl Frontend<'_> {
 
     /// Deletes the keys that the target has accepted, each only if its version is unchanged.
     fn delete_moved(&mut self, migration_id: u64) {
-        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
+        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
         migration.stage = Stage::Deletion;
         let database = migration.database;
         let gone: Vec<(u32, GroupId, Bytes, Revision)> = migration
@@ -370,21 +386,27 @@ impl Frontend<'_> {
                 ..Transaction::default()
             });
             let waiter = self.migration_waiter(migration_id, at);
-            self.write(group, waiter, &op);
+            self.raft.write(&mut Io::new(self.env, self.connections), group, waiter, &op);
         }
     }
 
     fn end_migration(&mut self, migration_id: u64) {
-        let Some(migration) = self.state.migrations.active.remove(&migration_id) else { return };
+        let Some(migration) = self.migrations.active.remove(&migration_id) else { return };
         let args: Vec<&[u8]> = migration.args.iter().map(|arg| &arg[..]).collect();
-        self.record_slow_reply(migration.ticket, migration.ticket.since(), migration.spec, &args);
+        self.slow_log.record_slow_reply(
+            self.connections,
+            self.env,
+            migration.ticket,
+            migration.ticket.since(),
+            migration.spec,
+            &args,
+        );
         let reply = migration.failed.unwrap_or(Bytes::from_static(b"+OK\r\n"));
         self.connections.reply(migration.ticket, &reply);
     }
 
     fn migration_waiter(&self, migration_id: u64, at: u32) -> Waiter {
         let since = self
-            .state
             .migrations
             .active
             .get(&migration_id)

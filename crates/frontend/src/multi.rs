@@ -14,6 +14,7 @@
 
 use crate::connection::Client;
 use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
+use crate::databases::database_index_of;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
@@ -24,6 +25,7 @@ use command::{Scope, Spec, id};
 use coordinator::split::Merge;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket};
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
@@ -34,7 +36,7 @@ mod conflicts;
 mod effects;
 mod exec;
 mod order;
-mod plan;
+pub(crate) mod plan;
 mod reply;
 mod subscriptions;
 mod watch;
@@ -244,15 +246,19 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let in_multi = client.transaction.in_multi();
         match (spec.id, in_multi) {
-            (id::MULTI, true) => self.reply_error(connection, "ERR MULTI calls can not be nested"),
+            (id::MULTI, true) => {
+                self.connections.reply_error(connection, "ERR MULTI calls can not be nested")
+            }
             (id::MULTI, false) => {
                 client.transaction.commands = Some(QueuedCommands::default());
                 self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
             }
-            (id::EXEC, false) => self.reply_error(connection, "ERR EXEC without MULTI"),
+            (id::EXEC, false) => self.connections.reply_error(connection, "ERR EXEC without MULTI"),
             (id::EXEC, true) => self.exec(connection),
-            (id::DISCARD, false) => self.reply_error(connection, "ERR DISCARD without MULTI"),
-            (id::WATCH, true) => self.reply_error(connection, "ERR WATCH inside MULTI is not allowed"),
+            (id::DISCARD, false) => self.connections.reply_error(connection, "ERR DISCARD without MULTI"),
+            (id::WATCH, true) => {
+                self.connections.reply_error(connection, "ERR WATCH inside MULTI is not allowed")
+            }
             (id::WATCH, false) => self.watch(connection, spec, args),
             // DISCARD and UNWATCH. A queued UNWATCH gets here during EXEC, when nothing is watched any more.
             _ => {
@@ -266,16 +272,12 @@ impl Frontend<'_> {
         }
     }
 
-    /// Whether a client has selected an available database, or its open transaction will.
-    pub(crate) fn uses_available_database(&self, client: &Client) -> bool {
-        client.transaction.commands.as_ref().is_some_and(|queued| queued.selects_available)
-            || self.raft.database(client.database()).is_some_and(is_available)
-    }
-
     /// Queues a command between MULTI and EXEC.
     pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         if spec.id == id::SELECT
-            && self.database_index_of(args[1]).and_then(|it| self.raft.database(it)).is_some_and(is_available)
+            && database_index_of(self.raft, args[1])
+                .and_then(|it| self.raft.database(it))
+                .is_some_and(is_available)
             && let Some(queued) =
                 self.connections.get(connection).and_then(|it| it.transaction.commands.as_mut())
         {
@@ -292,7 +294,13 @@ impl Frontend<'_> {
         let (held_bytes, held_args) = held.map_or((0, 0), |queued| {
             (queued.memory_bytes() + queued.node_commands * SHORT_REPLY_BYTES_MAX, queued.args)
         });
-        let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
+        let oversized = self.connections.check_request_size(
+            self.env,
+            self.raft,
+            connection,
+            held_bytes + bytes,
+            held_args + args.len(),
+        );
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes_max = self.env.config().write_bytes_max;
@@ -312,7 +320,7 @@ impl Frontend<'_> {
         };
         if let Some(error) = error {
             queued.aborted = true;
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
             return;
         }
         (queued.bytes, queued.args) = (queued.bytes + bytes, queued.args + args.len());
@@ -321,4 +329,10 @@ impl Frontend<'_> {
         queued.commands.push((spec, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
         self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
     }
+}
+
+/// Whether a client has selected an available database, or its open transaction will.
+pub(crate) fn uses_available_database(raft: &MultiRaft, client: &Client) -> bool {
+    client.transaction.commands.as_ref().is_some_and(|queued| queued.selects_available)
+        || raft.database(client.database()).is_some_and(is_available)
 }

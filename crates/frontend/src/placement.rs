@@ -2,13 +2,17 @@
 //! down, and whether the other nodes have room. If another placement change is logged first, the change is
 //! *overtaken*, and is checked again.
 
+use crate::catalog_change::{CatalogChanger, CatalogChanges};
+use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
-use crate::frontend::Frontend;
+use crate::diagnostics::slowlog::SlowLog;
 use base::codec::Encode;
 use base::{GroupId, Index, NodeId};
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::settings::replication;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Op;
 use std::borrow::Cow;
@@ -31,7 +35,18 @@ impl PlacementChanges {
     }
 }
 
-impl Frontend<'_> {
+/// A handle that checks and proposes an operator's changes of shards, replicas and members.
+#[derive(Debug)]
+pub(crate) struct Placer<'a> {
+    pub(crate) placement_changes: &'a mut PlacementChanges,
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl Placer<'_> {
     /// Proposes a placement change. Unless `overcommits` is set, the change is refused if replicas won't fit.
     pub(crate) fn change_placement(
         &mut self,
@@ -41,27 +56,29 @@ impl Frontend<'_> {
         overcommits: bool,
     ) -> CommandResult {
         let command = self.prepare_placement(&change, overcommits)?;
-        if let Some(ticket) = self.await_catalog_change(connection, args) {
-            self.state.placement_changes.proposed.push((ticket, change));
-            self.change_catalog_for(ticket, &command, None);
+        if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+            self.placement_changes.proposed.push((ticket, change));
+            self.changer().change_catalog_for(ticket, &command, None);
         }
         Ok(())
     }
 
     /// Checks the overtaken changes again, once this node knows the newer placement.
     pub(crate) fn poll_placement_changes(&mut self) {
-        for (ticket, change, as_of) in std::mem::take(&mut self.state.placement_changes.overtaken) {
+        for (ticket, change, as_of) in std::mem::take(&mut self.placement_changes.overtaken) {
             if self.env.now().since(ticket.since()) >= self.env.config().request_timeout {
-                self.reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
+                self.changer().reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
             } else if self.raft.view_as_of() < as_of {
-                self.state.placement_changes.overtaken.push((ticket, change, as_of));
+                self.placement_changes.overtaken.push((ticket, change, as_of));
             } else {
                 match self.prepare_placement(&change, false) {
                     Ok(command) => {
-                        self.state.placement_changes.proposed.push((ticket, change));
-                        self.change_catalog_for(ticket, &command, None);
+                        self.placement_changes.proposed.push((ticket, change));
+                        self.changer().change_catalog_for(ticket, &command, None);
                     }
-                    Err(error) => self.reply_to_catalog_change(ticket, format!("-{error}\r\n").as_bytes()),
+                    Err(error) => {
+                        self.changer().reply_to_catalog_change(ticket, format!("-{error}\r\n").as_bytes())
+                    }
                 }
             }
         }
@@ -122,21 +139,31 @@ impl Frontend<'_> {
             first.push(change.clone());
             return Ok(CatalogCommand::AtEpoch { epoch: catalog.epoch(), commands: first });
         }
-        first
-            .iter()
-            .for_each(|command| self.write(GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes())));
+        first.iter().for_each(|command| {
+            self.raft.write(
+                &mut Io::new(self.env, self.connections),
+                GroupId::META,
+                Waiter::None,
+                &Op::Catalog(&command.to_bytes()),
+            )
+        });
         Ok(change.clone())
     }
 
-    /// Refuses to remove a replica while replicas differ, because the removed replica may be the correct one.
-    pub(crate) fn require_agreement(&self) -> Result<(), Cow<'static, str>> {
-        match self.raft.catalog().is_some_and(|catalog| self.env.has_disputed_replica(catalog)) {
-            true => Err(
-                "ERR replicas differ, and one that would be removed may hold the only copy of some writes: \
-                see 'sihai status'"
-                    .into(),
-            ),
-            false => Ok(()),
+    pub(crate) fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
+    }
+}
+
+/// Refuses to remove a replica while replicas differ, because the removed replica may be the correct one.
+pub(crate) fn require_agreement(env: &Env, raft: &MultiRaft) -> Result<(), Cow<'static, str>> {
+    match raft.catalog().is_some_and(|catalog| env.has_disputed_replica(catalog)) {
+        true => {
+            Err("ERR replicas differ, and one that would be removed may hold the only copy of some writes: \
+            see 'sihai status'"
+                .into())
         }
+        false => Ok(()),
     }
 }

@@ -60,6 +60,21 @@ enum Event {
     SubscriberClosed(ClientId),
 }
 
+impl Subscriptions {
+    /// True if the client is in RESP2 subscribe mode, and the command isn't allowed there.
+    pub(crate) fn violates_subscribe_mode(
+        &self,
+        connections: &Connections,
+        connection: ConnectionId,
+        spec: &Spec,
+    ) -> bool {
+        let Some(client) = connections.at(connection) else { return false };
+        client.protocol() == Protocol::Resp2
+            && self.is_subscribed(client.id())
+            && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.id)
+    }
+}
+
 impl Frontend<'_> {
     /// True if a command that may publish must wait for a disk write. The node keeps a record that it has
     /// published nothing, and must remove that record before its first message. The command is then parsed
@@ -84,7 +99,7 @@ impl Frontend<'_> {
     /// Resumes the clients that `must_wait_to_publish` has held, so that their commands are checked again.
     pub(crate) fn resume_publishers(&mut self) {
         let held = std::mem::take(&mut self.state.streams.held);
-        self.resume_held(held);
+        self.connections.resume_held(held);
     }
 
     /// Calls `act` with a `PubSub` handle, and then passes the resulting events on to the other features.
@@ -123,13 +138,5 @@ impl Frontend<'_> {
         if self.raft.take_lost_events() {
             self.with_pubsub(|it| it.report_lost_events());
         }
-    }
-
-    /// True if the client is in RESP2 subscribe mode, and the command isn't allowed there.
-    pub(crate) fn violates_subscribe_mode(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
-        client.protocol() == Protocol::Resp2
-            && self.state.subscriptions.is_subscribed(client.id())
-            && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.id)
     }
 }

@@ -1,19 +1,25 @@
 //! Script tasks that the driver's workers finish: the validation for SCRIPT LOAD, FUNCTION LOAD and FUNCTION
 //! RESTORE, and executions, which go back to the coordinator.
 
+use crate::catalog_change::{CatalogChanger, CatalogChanges};
+use crate::connection::Connections;
 use crate::connection::oversized::NO_ROOM;
+use crate::connection::reply::Reply;
+use crate::diagnostics::slowlog::SlowLog;
 use crate::frontend::Frontend;
 use base::Time;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::{JobChange, JobSpec};
 use catalog::state::scripts::{LibraryRecord, RestorePolicy};
-use env::Io;
+use coordinator::Coordinator;
 use env::api::Effect;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::run::RunRequest;
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use script::{Library, Sha};
-use shard::errors::RequestError;
+use shard::errors::{OUT_OF_MEMORY, RequestError};
 use shard::scripting::{ScriptTask, Work};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -60,7 +66,27 @@ pub(crate) enum Purpose {
     LoadForJob { name: String, spec: Box<JobSpec> },
 }
 
-impl Frontend<'_> {
+impl ScriptLoads {
+    /// Kills load tasks at the request timeout. Unlike executions, they have no transaction to do so.
+    pub(crate) fn tick(&self, env: &Env) {
+        let is_late = |load: &&PendingLoad| env.now().since(load.since) >= env.config().request_timeout;
+        self.pending.values().filter(is_late).for_each(|load| load.killed.store(true, Ordering::Relaxed));
+    }
+}
+
+/// A handle that runs SCRIPT and FUNCTION, and has their sources validated before they reach the catalog.
+#[derive(Debug)]
+pub struct ScriptLoader<'a> {
+    pub(crate) script_loads: &'a mut ScriptLoads,
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+}
+
+impl ScriptLoader<'_> {
     /// Handles a task that the driver has finished.
     pub fn handle_script_task(&mut self, task: ScriptTask) {
         match task.work {
@@ -73,24 +99,6 @@ impl Frontend<'_> {
             Work::Load { id, result, .. } => self.handle_libraries_loaded(id, result),
         }
         self.start_script_load();
-    }
-
-    /// Handles scripts that another node has forwarded, with the current rules of their user.
-    pub fn handle_run_request(&mut self, request: RunRequest) {
-        let user = request.user.as_ref().and_then(|name| self.state.users.get(name)).cloned();
-        self.coordinator.handle_run_request(self.env, self.raft, request, user);
-    }
-
-    /// Kills load tasks at the request timeout. Unlike executions, they have no transaction to do so.
-    pub(crate) fn tick_script_loads(&mut self) {
-        let is_late =
-            |load: &&PendingLoad| self.env.now().since(load.since) >= self.env.config().request_timeout;
-        self.state
-            .script_loads
-            .pending
-            .values()
-            .filter(is_late)
-            .for_each(|load| load.killed.store(true, Ordering::Relaxed));
     }
 
     /// Submits a script for validation, for SCRIPT LOAD.
@@ -119,25 +127,25 @@ impl Frontend<'_> {
         purpose: Purpose,
         work: impl FnOnce(u64) -> Work,
     ) {
-        let waiting_bytes: usize = self.state.script_loads.waiting.iter().map(source_bytes).sum();
+        let waiting_bytes: usize = self.script_loads.waiting.iter().map(source_bytes).sum();
         if self.env.config().budget_bytes().is_some_and(|budget| waiting_bytes as u64 > budget / 2) {
             base::mark!("script_load_has_no_room");
-            return self.reply_error(connection, NO_ROOM);
+            return self.connections.reply_error(connection, NO_ROOM);
         }
         let ticket = self.connections.ticket(connection, None);
         // The client's later commands depend on the loaded source.
         self.connections.suspend(connection);
-        self.state.script_loads.last_id += 1;
-        let task = ScriptTask { work: work(self.state.script_loads.last_id), killed: Arc::default() };
+        self.script_loads.last_id += 1;
+        let task = ScriptTask { work: work(self.script_loads.last_id), killed: Arc::default() };
         let load = PendingLoad { ticket, purpose, since: self.env.now(), killed: task.kill_flag() };
-        self.state.script_loads.pending.insert(self.state.script_loads.last_id, load);
-        self.state.script_loads.waiting.push_back(task);
+        self.script_loads.pending.insert(self.script_loads.last_id, load);
+        self.script_loads.waiting.push_back(task);
         self.start_script_load();
     }
 
     /// Gives the driver the next waiting task with the current allowance, unless a memory cap makes it wait.
     fn start_script_load(&mut self) {
-        let ScriptLoads { pending, waiting, .. } = &mut self.state.script_loads;
+        let ScriptLoads { pending, waiting, .. } = &mut *self.script_loads;
         let is_next = self.env.config().memory_cap_bytes.is_none() || pending.len() == waiting.len();
         let Some(mut task) = waiting.pop_front_if(|_| is_next) else { return };
         if let Work::Check { allowance, .. } | Work::Load { allowance, .. } = &mut task.work {
@@ -147,12 +155,12 @@ impl Frontend<'_> {
     }
 
     fn handle_script_checked(&mut self, id: u64, text: Bytes, result: Option<Result<Sha, String>>) {
-        let Some(load) = self.state.script_loads.pending.remove(&id) else { return };
+        let Some(load) = self.script_loads.pending.remove(&id) else { return };
         match result {
             Some(Ok(sha)) => {
                 let mut reply = Vec::new();
                 resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&sha.to_string());
-                self.change_catalog_for(
+                self.changer().change_catalog_for(
                     load.ticket,
                     &CatalogCommand::LoadScript { text },
                     Some(reply.into()),
@@ -166,7 +174,7 @@ impl Frontend<'_> {
     }
 
     fn handle_libraries_loaded(&mut self, id: u64, result: Option<Result<Vec<(Library, Bytes)>, String>>) {
-        let Some(load) = self.state.script_loads.pending.remove(&id) else { return };
+        let Some(load) = self.script_loads.pending.remove(&id) else { return };
         match result {
             Some(Ok(libraries)) => {
                 let mut libraries: Vec<LibraryRecord> = libraries.into_iter().map(Into::into).collect();
@@ -189,7 +197,7 @@ impl Frontend<'_> {
                     }
                     Purpose::Script => return,
                 };
-                self.change_catalog_for(load.ticket, &command, reply);
+                self.changer().change_catalog_for(load.ticket, &command, reply);
             }
             Some(Err(error)) => {
                 self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
@@ -197,6 +205,33 @@ impl Frontend<'_> {
             None => self.connections.reply(load.ticket, &RequestError::Interrupted.to_resp()),
         }
     }
+
+    pub(crate) fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
+    }
+
+    pub(crate) fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}
+
+impl Frontend<'_> {
+    /// Handles scripts that another node has forwarded, with the current rules of their user.
+    pub fn handle_run_request(&mut self, request: RunRequest) {
+        let user = request.user.as_ref().and_then(|name| self.state.users.get(name)).cloned();
+        self.coordinator.handle_run_request(self.env, self.raft, request, user);
+    }
+}
+
+/// Fails with OOM if memory is still full after eviction, since libraries take memory too.
+pub(crate) fn check_library_memory(
+    connections: &mut Connections,
+    env: &mut Env,
+    raft: &mut MultiRaft,
+) -> Result<(), std::borrow::Cow<'static, str>> {
+    raft.free_memory(&mut Io::new(env, connections));
+    if raft.is_out_of_memory() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
 }
 
 /// The size of the code that a task checks or loads.

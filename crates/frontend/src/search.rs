@@ -27,40 +27,34 @@
 //! - `rounds`: the commands that ask the shards. `driver` connects `rounds` to the rest of the front end.
 //! - `shared_cut`: lets pipelined searches share one cut.
 //! - `cursors`: keeps the rows that clients read in pages.
-//! - `flushes`: drops the indexes of a flushed database.
 
-use crate::catalog_sync::INDEX_UNCONFIRMED;
+use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch};
+use crate::indexes::{Rejection, UNKNOWN_INDEX_TO_DROP, index_name, index_table, searchable_database};
+use base::{DatabaseId, DatabaseIndex, MappingEpoch};
 use bytes::Bytes;
 use catalog::Feature;
-use catalog::state::indexes::{IndexTable, unknown_index};
+use catalog::state::indexes::unknown_index;
 use command::spec::Group;
 use command::{Dialect, Flags, Scope, Spec, id};
+use env::Env;
 use env::request::ConnectionId;
 use resp::Protocol;
 use search::{Definition, Edition, Request, shown};
 use shard::op::{Invocation, args_of};
 use shard::state_machine::indexes::pin_args;
-use std::borrow::Cow;
 use std::sync::Arc;
-
-/// The error of FT.DROPINDEX for a missing index. redis-om for Node.js compares the whole text.
-pub(crate) const UNKNOWN_INDEX_TO_DROP: &str = "Unknown index name";
 
 mod cursors;
 mod definitions;
 mod driver;
-mod flushes;
+
 mod rounds;
 mod shared_cut;
 
-pub(crate) use definitions::INDEXES_REMAIN;
 pub(crate) use driver::Searches;
 pub(crate) use rounds::error_reply;
-
-type Rejection = Cow<'static, str>;
 
 /// A command on an existing index, whose arguments and user are checked.
 #[derive(Clone, Debug)]
@@ -151,8 +145,8 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<Prepared, Rejection> {
         let (database, written) =
-            (self.searchable_database(index, spec, args)?, index_name(spec, args).unwrap_or_default());
-        let found = self.index_table()?.find(database, written);
+            (searchable_database(self.raft, index, spec, args)?, index_name(spec, args).unwrap_or_default());
+        let found = index_table(self.raft)?.find(database, written);
         let (name, record) = found.ok_or_else(|| match spec.id {
             id::FT_DROPINDEX => UNKNOWN_INDEX_TO_DROP.into(),
             _ => unknown_index(&shown(written)),
@@ -164,68 +158,13 @@ impl Frontend<'_> {
                 .ok_or("TRYAGAIN not executed: this node hasn't loaded the index's definition; retry")?,
         );
         self.check_key_permissions(connection, spec, args, &definition.schema)?;
-        let edition = self.search_edition();
+        let edition = search_edition(self.env);
         let request =
             (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args, edition));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let epoch = self.client_epoch(connection, database);
+        let epoch = self.state.swaps.client_epoch(self.connections, self.raft, connection, database);
         Ok(Prepared { spec, args, index, epoch, name, definition, request, token: self.env.rng().next_u64() })
-    }
-
-    /// Whether a command can do without a catalog read barrier. It can't if it lists the indexes, or names an
-    /// index that the local catalog lacks.
-    pub(crate) fn knows_index(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
-        let Ok(database) = self.searchable_database(index, spec, args) else { return true };
-        let found = || self.index_table().ok()?.find(database, index_name(spec, args)?);
-        spec.id == id::FT_CREATE || found().is_some()
-    }
-
-    /// The prefixes of the keys that an index covers.
-    pub(crate) fn index_prefixes(&self, database: DatabaseId, name: &[u8]) -> Option<&[Vec<u8>]> {
-        let (_, record) = self.index_table().ok()?.find(database, name)?;
-        Some(self.raft.index_definition(record.id)?.schema.prefixes())
-    }
-
-    /// The newest edition of the search rules that all nodes support.
-    fn search_edition(&self) -> Edition {
-        if self.env.supports(Feature::SearchEditions) { Edition::V27 } else { Edition::V26 }
-    }
-
-    /// The catalog's search indexes. Fails while this node is replacing a lost catalog replica.
-    fn index_table(&self) -> Result<&IndexTable, &'static str> {
-        let machine = self.raft.replica(GroupId::META).map(|meta| meta.machine());
-        let current = machine.filter(|machine| machine.applied() >= self.raft.view_as_of());
-        current
-            .and_then(|machine| machine.catalog())
-            .map(|catalog| catalog.indexes())
-            .ok_or(INDEX_UNCONFIRMED)
-    }
-
-    fn searchable_database(
-        &self,
-        index: DatabaseIndex,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> Result<DatabaseId, Rejection> {
-        let database = self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index))?;
-        catalog::modes::rejection(database, spec, args).map_or(Ok(database), |error| Err(error.into()))
-    }
-
-    /// Whether the client's user may use an index. As in Redis, the user needs access to every key that the
-    /// index could cover, because totals and scores reveal information about all of them.
-    fn may_use_index(
-        &self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-        schema: &search::Schema,
-    ) -> bool {
-        let deletes = deletes_keys(spec, args);
-        let client = self.connections.at(connection);
-        client.is_some_and(|it| {
-            it.unrestricted() || it.user().covers_prefixes(spec, args, schema.prefixes(), deletes)
-        })
     }
 
     fn check_key_permissions(
@@ -235,7 +174,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
         schema: &search::Schema,
     ) -> CommandResult {
-        if self.may_use_index(connection, spec, args, schema) {
+        if may_use_index(self.connections, connection, spec, args, schema) {
             return Ok(());
         }
         self.log_acl_denial(
@@ -253,6 +192,27 @@ impl Frontend<'_> {
         )
         .into())
     }
+}
+
+/// The newest edition of the search rules that all nodes support.
+fn search_edition(env: &Env) -> Edition {
+    if env.supports(Feature::SearchEditions) { Edition::V27 } else { Edition::V26 }
+}
+
+/// Whether the client's user may use an index. As in Redis, the user needs access to every key that the
+/// index could cover, because totals and scores reveal information about all of them.
+fn may_use_index(
+    connections: &Connections,
+    connection: ConnectionId,
+    spec: &Spec,
+    args: &[&[u8]],
+    schema: &search::Schema,
+) -> bool {
+    let deletes = deletes_keys(spec, args);
+    let client = connections.at(connection);
+    client.is_some_and(|it| {
+        it.unrestricted() || it.user().covers_prefixes(spec, args, schema.prefixes(), deletes)
+    })
 }
 
 /// Rejects a transaction whose `FT` commands can't run in their queued order. Changes of indexes take effect
@@ -279,12 +239,6 @@ pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Res
             .extend(args.get(1).filter(|_| spec.flags.has(Flags::WRITE)).map(|name| (spec.name, &name[..])));
     }
     Ok(())
-}
-
-/// The argument that names an existing index or alias.
-fn index_name<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    args.get(if matches!(spec.id, id::FT_ALIASADD | id::FT_ALIASUPDATE | id::FT_CURSOR) { 2 } else { 1 })
-        .copied()
 }
 
 /// Whether a command is `FT.DROPINDEX DD`. redis-py 5 sends an empty argument in place of a missing `DD`.

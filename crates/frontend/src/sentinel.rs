@@ -6,11 +6,14 @@
 //! The client port answers SENTINEL too. `--sentinel-port` opens a port that is only a Sentinel, for clients
 //! that check the role of a port.
 
+use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use command::families::sentinel::{RESERVED_CHANNEL, is_sentinel_channel};
 use command::{Spec, id};
+use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use status::format::split_address;
 use status::sentinel::{self, Port};
 use std::borrow::Cow;
@@ -48,26 +51,26 @@ impl Sentinel {
         }
         self.names.push_back(name.to_string());
     }
+
+    /// The master names for SENTINEL MASTERS and for Sentinel's messages.
+    pub(crate) fn names(&self, raft: &MultiRaft) -> Vec<String> {
+        let configured = &raft.view().failover.sentinel_names;
+        let asked = self.names.iter().filter(|name| !configured.contains(name));
+        configured.iter().chain(asked).cloned().collect()
+    }
+}
+
+impl Connections {
+    /// The port to which a client has connected.
+    pub(crate) fn port_of(&self, connection: ConnectionId) -> Port {
+        match self.at(connection).is_some_and(|client| client.is_sentinel()) {
+            true => Port::Sentinel,
+            false => Port::Client,
+        }
+    }
 }
 
 impl Frontend<'_> {
-    /// The error for a command that the Sentinel port lacks, or for a PUBLISH that imitates a Sentinel event.
-    #[inline]
-    pub(crate) fn sentinel_rejection(
-        &self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> Option<Cow<'static, str>> {
-        if self.env.config().sentinel_port.is_none() || self.port_of(connection) == Port::Client {
-            return (spec.id == id::PUBLISH && is_sentinel_channel(args[1])).then(|| RESERVED_CHANNEL.into());
-        }
-        let name = spec.name.split('|').next().unwrap_or_default();
-        let why = "this is a Sentinel port. SENTINEL GET-MASTER-ADDR-BY-NAME names the port for data";
-        (!COMMANDS.split(' ').any(|known| known == name))
-            .then(|| format!("ERR unknown command '{name}': {why}").into())
-    }
-
     pub(crate) fn sentinel_command(
         &mut self,
         connection: ConnectionId,
@@ -78,42 +81,34 @@ impl Frontend<'_> {
         self.state.sentinel.remember(&name);
         self.state.sentinel.is_used = true;
         let status = &self.inspector().status(self.env.now());
-        let port = self.port_of(connection);
+        let port = self.connections.port_of(connection);
         match spec.short_name() {
             "get-master-addr-by-name" | "get-primary-addr-by-name" => {
-                self.reply(connection, |reply| sentinel::master_address(status, reply))
+                self.reply(connection).with(|reply| sentinel::master_address(status, reply))
             }
             "master" | "primary" if status.primary.is_none() => {
                 return Err("NOQUORUM this node knows of no healthy node; ask another".into());
             }
             "master" | "primary" => {
-                self.reply(connection, |reply| sentinel::master(status, port, &name, reply))
+                self.reply(connection).with(|reply| sentinel::master(status, port, &name, reply))
             }
             "masters" | "primaries" => {
-                let names = self.sentinel_names();
-                self.reply(connection, |reply| {
+                let names = self.state.sentinel.names(self.raft);
+                self.reply(connection).with(|reply| {
                     reply.array(names.len());
                     names.iter().for_each(|name| sentinel::master(status, port, name, reply));
                 });
             }
-            "replicas" | "slaves" => self.reply(connection, |reply| sentinel::replicas(status, reply)),
-            "sentinels" => self.reply(connection, |reply| sentinel::sentinels(status, port, reply)),
+            "replicas" | "slaves" => self.reply(connection).with(|reply| sentinel::replicas(status, reply)),
+            "sentinels" => self.reply(connection).with(|reply| sentinel::sentinels(status, port, reply)),
             "ckquorum" => {
                 let is_cut_off = self.raft.is_cut_off(self.env);
-                self.reply(connection, |reply| sentinel::check_quorum(status, is_cut_off, reply))
+                self.reply(connection).with(|reply| sentinel::check_quorum(status, is_cut_off, reply))
             }
-            "myid" => self.reply(connection, |reply| sentinel::id(status, reply)),
-            _ => return self.reply_help(connection, "sentinel"),
+            "myid" => self.reply(connection).with(|reply| sentinel::id(status, reply)),
+            _ => return self.reply(connection).help("sentinel"),
         }
         Ok(())
-    }
-
-    /// The port to which a client has connected.
-    pub(crate) fn port_of(&self, connection: ConnectionId) -> Port {
-        match self.connections.at(connection).is_some_and(|client| client.is_sentinel()) {
-            true => Port::Sentinel,
-            false => Port::Client,
-        }
     }
 
     /// Tells this node's subscribers when the primary is lost, is back, or is replaced.
@@ -144,16 +139,27 @@ impl Frontend<'_> {
     }
 
     fn announce(&mut self, channel: &str, message: impl Fn(&str) -> String) {
-        for name in self.sentinel_names() {
+        for name in self.state.sentinel.names(self.raft) {
             let (message, is_used) = (message(&name), self.state.sentinel.is_used);
             self.with_pubsub(|it| it.publish_sentinel_event(channel.as_bytes(), message.as_bytes(), is_used));
         }
     }
+}
 
-    /// The master names for SENTINEL MASTERS and for Sentinel's messages.
-    pub(crate) fn sentinel_names(&self) -> Vec<String> {
-        let configured = &self.raft.view().failover.sentinel_names;
-        let asked = self.state.sentinel.names.iter().filter(|name| !configured.contains(name));
-        configured.iter().chain(asked).cloned().collect()
+/// The error for a command that the Sentinel port lacks, or for a PUBLISH that imitates a Sentinel event.
+#[inline]
+pub(crate) fn sentinel_rejection(
+    connections: &Connections,
+    env: &Env,
+    connection: ConnectionId,
+    spec: &Spec,
+    args: &[&[u8]],
+) -> Option<Cow<'static, str>> {
+    if env.config().sentinel_port.is_none() || connections.port_of(connection) == Port::Client {
+        return (spec.id == id::PUBLISH && is_sentinel_channel(args[1])).then(|| RESERVED_CHANNEL.into());
     }
+    let name = spec.name.split('|').next().unwrap_or_default();
+    let why = "this is a Sentinel port. SENTINEL GET-MASTER-ADDR-BY-NAME names the port for data";
+    (!COMMANDS.split(' ').any(|known| known == name))
+        .then(|| format!("ERR unknown command '{name}': {why}").into())
 }

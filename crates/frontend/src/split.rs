@@ -8,7 +8,8 @@
 //! The hold only spares clients an error, and safety doesn't depend on it: a shard rejects any command that
 //! was routed by an old map.
 
-use crate::connection::Client;
+use crate::catalog_change::CatalogChanges;
+use crate::connection::{Client, Connections};
 use crate::frontend::Frontend;
 use base::{Time, slot_of};
 use catalog::state::splits::OpenSplit;
@@ -16,6 +17,7 @@ use command::{Scope, Spec, id};
 use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use std::collections::BTreeMap;
 
 /// The commands that wait for a split.
@@ -33,6 +35,80 @@ impl SplitHold {
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.split.is_some()
+    }
+}
+
+/// A handle that holds commands back during a split, and releases them.
+#[derive(Debug)]
+pub struct SplitHolder<'a> {
+    pub(crate) split_hold: &'a mut SplitHold,
+    pub(crate) catalog_changes: &'a CatalogChanges,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a Env,
+    pub(crate) raft: &'a MultiRaft,
+}
+
+impl SplitHolder<'_> {
+    /// Whether the commands from before the hold are answered.
+    pub fn is_drained_for_split(&mut self) -> bool {
+        let is_pending = |&(id, sequence): &(ClientId, u64)| {
+            let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
+            // Don't wait for a database drop. The drop completes only after the split, so both would wait.
+            let last = sequence.checked_sub(self.catalog_changes.awaits_drop(id).into());
+            client.zip(last).is_some_and(|(client, last)| !client.has_answered(last))
+        };
+        self.split_hold.draining.retain(is_pending);
+        self.split_hold.draining.is_empty()
+    }
+
+    /// Lets the held commands go on.
+    pub fn release_split_hold(&mut self) {
+        let held = std::mem::take(&mut *self.split_hold).held;
+        self.connections.resume_held(held.into_keys());
+    }
+
+    /// Ends a hold whose split is finished, or takes too long.
+    pub(crate) fn tick(&mut self) {
+        let is_over = |(split, until): (OpenSplit, Time)| {
+            self.env.now() >= until || self.raft.view().shards.contains(&split.child)
+        };
+        if self.split_hold.split.is_none_or(is_over) {
+            self.release_split_hold();
+        }
+        // Each new attempt to split renews the hold, which must not keep a command beyond its timeout.
+        let late = self.split_hold.held.extract_if(.., |_, until| self.env.now() >= *until);
+        let late: Vec<ClientId> = late.map(|(client, _)| client).collect();
+        self.connections.resume_held(late);
+    }
+
+    /// True if a command must wait for the split. The command is then parsed again.
+    #[cold]
+    pub(crate) fn must_wait_for_split(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> bool {
+        let (Some((split, _)), Some(client)) = (self.split_hold.split, self.connections.at(connection))
+        else {
+            return false;
+        };
+        let until = hold_end(self.env, client.arrived());
+        let is_concerned = match spec.scope {
+            _ if self.env.now() >= until => false,
+            _ if self.raft.local_group_at(client.database()).is_some() && spec.id != id::EXEC => false,
+            Scope::Keys | Scope::Script => {
+                spec.keys(args).iter().any(|key| split.slots.contains(slot_of(key)))
+                    || !spec.key_patterns(args).is_empty()
+            }
+            _ => is_routed_once(spec),
+        };
+        if is_concerned {
+            base::mark!("command_held_for_split");
+            self.split_hold.held.insert(client.id(), until);
+            self.connections.get(connection).into_iter().for_each(Client::hold);
+        }
+        is_concerned
     }
 }
 
@@ -59,72 +135,10 @@ impl Frontend<'_> {
         true
     }
 
-    /// Whether the commands from before the hold are answered.
-    pub fn is_drained_for_split(&mut self) -> bool {
-        let is_pending = |&(id, sequence): &(ClientId, u64)| {
-            let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
-            // Don't wait for a database drop. The drop completes only after the split, so both would wait.
-            let last = sequence.checked_sub(self.state.catalog_changes.awaits_drop(id).into());
-            client.zip(last).is_some_and(|(client, last)| !client.has_answered(last))
-        };
-        self.state.split_hold.draining.retain(is_pending);
-        self.state.split_hold.draining.is_empty()
-    }
-
-    /// Lets the held commands go on.
-    pub fn release_split_hold(&mut self) {
-        let held = std::mem::take(&mut self.state.split_hold).held;
-        self.resume_held(held.into_keys());
-    }
-
     /// Adopts a new slot map: regroups the blocked commands, and ends the hold if its split is finished.
     pub fn handle_new_shards(&mut self) {
-        self.regroup_blocked();
-        self.tick_split_hold();
-    }
-
-    /// Ends a hold whose split is finished, or takes too long.
-    pub(crate) fn tick_split_hold(&mut self) {
-        let is_over = |(split, until): (OpenSplit, Time)| {
-            self.env.now() >= until || self.raft.view().shards.contains(&split.child)
-        };
-        if self.state.split_hold.split.is_none_or(is_over) {
-            self.release_split_hold();
-        }
-        // Each new attempt to split renews the hold, which must not keep a command beyond its timeout.
-        let late = self.state.split_hold.held.extract_if(.., |_, until| self.env.now() >= *until);
-        let late: Vec<ClientId> = late.map(|(client, _)| client).collect();
-        self.resume_held(late);
-    }
-
-    /// True if a command must wait for the split. The command is then parsed again.
-    #[cold]
-    pub(crate) fn must_wait_for_split(
-        &mut self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> bool {
-        let (Some((split, _)), Some(client)) = (self.state.split_hold.split, self.connections.at(connection))
-        else {
-            return false;
-        };
-        let until = hold_end(self.env, client.arrived());
-        let is_concerned = match spec.scope {
-            _ if self.env.now() >= until => false,
-            _ if self.raft.local_group_at(client.database()).is_some() && spec.id != id::EXEC => false,
-            Scope::Keys | Scope::Script => {
-                spec.keys(args).iter().any(|key| split.slots.contains(slot_of(key)))
-                    || !spec.key_patterns(args).is_empty()
-            }
-            _ => is_routed_once(spec),
-        };
-        if is_concerned {
-            base::mark!("command_held_for_split");
-            self.state.split_hold.held.insert(client.id(), until);
-            self.connections.get(connection).into_iter().for_each(Client::hold);
-        }
-        is_concerned
+        self.blocking().regroup_blocked();
+        self.split_holder().tick();
     }
 }
 

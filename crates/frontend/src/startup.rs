@@ -10,16 +10,17 @@
 //! Invariant: no setup command is refused on a connection that stays open. Libraries ignore such an error,
 //! and would go on in the wrong database, or outside their transaction.
 
-use crate::connection::Client;
+use crate::connection::{Client, Connections};
 use crate::frontend::{Frontend, FrontendState};
 use base::{Duration, GroupId, Time};
 use catalog::acl::password::PasswordDigest;
 use catalog::settings::upgrade::VERSION_HOLD;
 use command::spec::Group;
 use command::{Spec, id};
-use env::Io;
 use env::api::{ClientId, Level};
 use env::request::ConnectionId;
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use std::collections::BTreeMap;
 
 /// How long a starting node holds a command that sets up a connection. Then it closes the connection.
@@ -90,6 +91,38 @@ impl Startup {
     pub(crate) fn awaits_password(&self) -> bool {
         self.awaits_password
     }
+
+    /// Whether this command can be served although the node is loading.
+    pub(crate) fn is_served_while_loading(
+        &mut self,
+        connections: &Connections,
+        env: &Env,
+        connection: ConnectionId,
+        args: &[&[u8]],
+    ) -> bool {
+        // The commands of a transaction need shards.
+        let is_setup = |spec: &Spec| is_setup(spec) && spec.group != Group::Transactions;
+        let is_served = self.knows_users
+            && (is_diagnostic(args)
+                || command::resolve(args).is_ok_and(is_setup)
+                || env.awaits_upgrade() && completes_upgrade(args));
+        if let Some(client) = connections.at(connection).filter(|_| is_served) {
+            self.held.remove(&client.id());
+        }
+        is_served
+    }
+
+    /// Returns whether the password file has yet to be applied. Logs a line when that wait begins.
+    fn wait_for_password_file(&mut self, env: &mut Env, raft: &MultiRaft) -> bool {
+        let config = env.config();
+        let host = config.host.as_ref().map_or(env.me(), |first_engine| first_engine.node);
+        let is_pending = !raft.view().removed
+            && raft.catalog().is_some_and(|it| it.is_password_file_pending(host, config.seeds.password));
+        if !std::mem::replace(&mut self.awaits_password, is_pending) && is_pending {
+            env.log(Level::Info, AWAITS_PASSWORD.to_string());
+        }
+        is_pending
+    }
 }
 
 impl FrontendState {
@@ -109,20 +142,6 @@ impl FrontendState {
 }
 
 impl Frontend<'_> {
-    /// Whether this command can be served although the node is loading.
-    pub(crate) fn is_served_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
-        // The commands of a transaction need shards.
-        let is_setup = |spec: &Spec| is_setup(spec) && spec.group != Group::Transactions;
-        let is_served = self.state.startup.knows_users
-            && (is_diagnostic(args)
-                || command::resolve(args).is_ok_and(is_setup)
-                || self.env.awaits_upgrade() && completes_upgrade(args));
-        if let Some(client) = self.connections.get(connection).filter(|_| is_served) {
-            self.state.startup.held.remove(&client.id());
-        }
-        is_served
-    }
-
     /// Holds a command or replies LOADING. Returns false if the command is held, and must be parsed again.
     pub(crate) fn hold_or_reject_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(connection) else { return true };
@@ -143,7 +162,7 @@ impl Frontend<'_> {
         self.env.counters_mut().commands += 1;
         if command::resolve(args).is_ok_and(|spec| spec.id == id::SENTINEL_GET_MASTER_ADDR_BY_NAME) {
             // Reply nil, because some clients ask no other Sentinel after an error.
-            self.reply(connection, |reply| reply.null_array());
+            self.reply(connection).with(|reply| reply.null_array());
         } else {
             let error = if self.raft.is_damaged(GroupId::META) {
                 AWAITS_CATALOG
@@ -152,12 +171,12 @@ impl Frontend<'_> {
             } else {
                 LOADING
             };
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
             self.connections.get(connection).into_iter().for_each(Client::record_loading);
         }
-        self.skip_command_stats(connection);
+        self.connections.skip_command_stats(connection);
         if is_setup {
-            self.close_after_reply(connection);
+            self.invalidator().close_after_reply(connection);
         }
         true
     }
@@ -195,7 +214,7 @@ impl Frontend<'_> {
         // Until a new cluster has its initial members, a write would be on one disk only.
         let is_formed = self.raft.catalog().is_none_or(|catalog| catalog.awaited_members().is_none());
         let is_done = is_ready && is_formed && (is_synced || waited);
-        if !(is_synced || is_done) || self.wait_for_password_file() {
+        if !(is_synced || is_done) || self.state.startup.wait_for_password_file(self.env, self.raft) {
             return;
         }
         if !std::mem::replace(&mut self.state.startup.knows_users, true) {
@@ -207,18 +226,6 @@ impl Frontend<'_> {
             self.raft.set_loaded(self.env);
             self.raft.warn_of_ignored_seeds(self.env);
         }
-    }
-
-    /// Returns whether the password file has yet to be applied. Logs a line when that wait begins.
-    fn wait_for_password_file(&mut self) -> bool {
-        let config = self.env.config();
-        let host = config.host.as_ref().map_or(self.env.me(), |first_engine| first_engine.node);
-        let is_pending = !self.raft.view().removed
-            && self.raft.catalog().is_some_and(|it| it.is_password_file_pending(host, config.seeds.password));
-        if !std::mem::replace(&mut self.state.startup.awaits_password, is_pending) && is_pending {
-            self.env.log(Level::Info, AWAITS_PASSWORD.to_string());
-        }
-        is_pending
     }
 }
 

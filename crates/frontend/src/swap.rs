@@ -9,8 +9,12 @@
 //! databases runs only once its swap is *bound* to it: the swap then commits if and only if the transaction
 //! does.
 
-use crate::connection::reply::CommandResult;
-use crate::frontend::Frontend;
+use crate::catalog_change::{CatalogChanger, CatalogChanges};
+use crate::connection::Connections;
+use crate::connection::reply::{CommandResult, Reply};
+use crate::databases::check_database;
+use crate::diagnostics::slowlog::SlowLog;
+use crate::operation_ids::OperationIds;
 use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, Time};
 use bytes::Bytes;
@@ -19,6 +23,8 @@ use catalog::state::databases::{is_consistent, is_local};
 use catalog::state::swaps::{Pair, SwapStep};
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use resp::number::parse_integer;
 use shard::errors::RequestError;
 use shard::op::Op;
@@ -101,48 +107,52 @@ struct Fencing {
     last_child: Option<GroupId>,
 }
 
-impl Frontend<'_> {
-    /// Parses and checks the arguments of SWAPDB. Returns `None` if both name the same database.
-    pub(crate) fn parse_swap(&self, args: &[&[u8]]) -> Result<Option<Pair>, Cow<'static, str>> {
-        let number = |arg: &[u8]| parse_integer(arg).and_then(|number| i32::try_from(number).ok());
-        let a = number(args[1]).ok_or("ERR invalid first DB index")?;
-        let b = number(args[2]).ok_or("ERR invalid second DB index")?;
-        let open = |number: i32| {
-            let index =
-                u32::try_from(number).map_err(|_| command::Error::DatabaseIndex.text().into_owned())?;
-            self.check_database(DatabaseIndex(index))
-        };
-        let (a, b) = (open(a)?, open(b)?);
-        if let Some(catalog) = self.raft.catalog() {
-            catalog.check_swap(Pair(a, b)).map_err(|reason| format!("ERR {reason}"))?;
-        }
-        Ok((a != b).then_some(Pair(a, b)))
-    }
-
-    /// Runs a SWAPDB that no transaction has prepared.
-    pub(crate) fn swap_databases(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let Some(pair) = self.parse_swap(args)? else { return self.reply_ok(connection) };
-        let Some(ticket) = self.await_catalog_change(connection, args) else { return Ok(()) };
-        if self.has_swap(ticket.client()) {
-            // A database of this SWAPDB appeared during its transaction, whose prepared swap is still open.
-            self.reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
-            return Ok(());
-        }
-        let swap = Swap { request: Some((ticket, 1)), ..Swap::new(Kind::Alone, vec![pair], ticket.since()) };
-        self.state.swaps.by_client.insert(ticket.client(), swap);
-        self.advance_swaps();
-        Ok(())
+impl Swaps {
+    /// Whether no client of this node has a swap.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_client.is_empty()
     }
 
     /// Whether a client has a swap in progress.
     pub(crate) fn has_swap(&self, client: ClientId) -> bool {
-        let swap = self.state.swaps.by_client.get(&client);
+        let swap = self.by_client.get(&client);
         swap.is_some_and(|swap| !matches!(swap.stage, Stage::Done | Stage::Failed(_)))
+    }
+}
+
+/// A handle that drives swaps, and holds back the commands that they affect.
+#[derive(Debug)]
+pub struct Swapper<'a> {
+    pub(crate) swaps: &'a mut Swaps,
+    pub(crate) swap_hold: &'a mut SwapHold,
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) operation_ids: &'a mut OperationIds,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl Swapper<'_> {
+    /// Runs a SWAPDB that no transaction has prepared.
+    pub(crate) fn swap_databases(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let Some(pair) = parse_swap(self.raft, args)? else { return self.reply(connection).ok() };
+        let Some(ticket) = self.changer().await_catalog_change(connection, args) else { return Ok(()) };
+        if self.swaps.has_swap(ticket.client()) {
+            // A database of this SWAPDB appeared during its transaction, whose prepared swap is still open.
+            self.changer().reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
+            return Ok(());
+        }
+        let swap = Swap { request: Some((ticket, 1)), ..Swap::new(Kind::Alone, vec![pair], ticket.since()) };
+        self.swaps.by_client.insert(ticket.client(), swap);
+        self.advance_swaps();
+        Ok(())
     }
 
     /// Handles the reply of the catalog or a shard.
     pub fn handle_swap_reply(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
-        let mut all = self.state.swaps.by_client.iter_mut();
+        let mut all = self.swaps.by_client.iter_mut();
         let Some((&client, swap)) = all.find(|(_, swap)| swap.id == id) else {
             return self.handle_swap_settlement(id, reply);
         };
@@ -168,7 +178,7 @@ impl Frontend<'_> {
             (Stage::Committing(_), _, Err(error)) => self.fail_swap(client, error),
             (&mut Stage::Binding(fence), Some((CatalogOutcome::Done, _)), _) => {
                 swap.stage = Stage::Fenced(fence, self.env.now() + abandoned::renewal_interval(self.env));
-                self.resume_held([client]);
+                self.connections.resume_held([client]);
             }
             (_, Some((CatalogOutcome::SwapOpened(fence), _)), _) => {
                 swap.stage = Stage::Fencing(Fencing { fence, ..Fencing::default() });
@@ -185,18 +195,17 @@ impl Frontend<'_> {
     /// Takes the next steps of all swaps.
     #[inline]
     pub(crate) fn advance_swaps(&mut self) {
-        if self.state.swaps.by_client.is_empty() && self.raft.view().swaps.open().is_none() {
+        if self.swaps.by_client.is_empty() && self.raft.view().swaps.open().is_none() {
             return;
         }
         // Clients wait for the next change of the catalog.
         self.raft.subscribe_to_commits(self.env);
         // The oldest swap goes first, or a client that keeps swapping would starve the others.
-        let by_age: BTreeSet<_> =
-            self.state.swaps.by_client.iter().map(|(id, swap)| (swap.since, *id)).collect();
+        let by_age: BTreeSet<_> = self.swaps.by_client.iter().map(|(id, swap)| (swap.since, *id)).collect();
         for (_, client) in by_age {
-            let Some(mut swap) = self.state.swaps.by_client.remove(&client) else { continue };
+            let Some(mut swap) = self.swaps.by_client.remove(&client) else { continue };
             let result = self.advance_swap(client, &mut swap);
-            self.state.swaps.by_client.insert(client, swap);
+            self.swaps.by_client.insert(client, swap);
             result.unwrap_or_else(|error| self.fail_swap(client, error));
         }
         self.end_abandoned_swap();
@@ -226,7 +235,7 @@ impl Frontend<'_> {
                         return Ok(());
                     }
                     swap.stage = Stage::Fenced(fence, now + abandoned::renewal_interval(self.env));
-                    self.resume_held([client]);
+                    self.connections.resume_held([client]);
                     return self.advance_swap(client, swap);
                 }
             }
@@ -244,7 +253,7 @@ impl Frontend<'_> {
 
     fn open_swap(&mut self, swap: &mut Swap) -> Result<(), RequestError> {
         // Wait for a local transaction that is still running although its swap was cancelled.
-        if self.state.swaps.by_client.values().any(|other| other.holds_local && other.began_at.is_some()) {
+        if self.swaps.by_client.values().any(|other| other.holds_local && other.began_at.is_some()) {
             return Ok(());
         }
         // If a shard has no majority, the fences would only stop the other shards' clients in vain.
@@ -276,24 +285,34 @@ impl Frontend<'_> {
             shards.chain((!local.is_empty()).then_some((view.local_group, &local))).collect();
         let waiter = Waiter::Swap { id: swap.id, since: swap.since };
         for (group, databases) in groups.iter().filter(|(group, _)| fencing.asked.insert(*group)) {
-            self.write(*group, waiter, &Op::FenceMapping(fencing.fence, databases.to_vec()));
+            self.raft.write(
+                &mut Io::new(self.env, self.connections),
+                *group,
+                waiter,
+                &Op::FenceMapping(fencing.fence, databases.to_vec()),
+            );
         }
         let mut awaited = groups.iter().map(|(group, _)| group).chain(&fencing.last_child);
         Ok(awaited.all(|group| fencing.fenced.contains(group)))
     }
 
     fn propose_swap_step(&mut self, swap: &mut Swap, stage: Stage, step: SwapStep) {
-        (swap.id, swap.stage) = (self.state.next_operation_id(), stage);
+        (swap.id, swap.stage) = (self.operation_ids.allocate(), stage);
         self.write_swap_step(Waiter::Swap { id: swap.id, since: swap.since }, step);
     }
 
     fn write_swap_step(&mut self, waiter: Waiter, step: SwapStep) {
-        self.write(GroupId::META, waiter, &Op::Catalog(&CatalogCommand::Swap(step).to_bytes()));
+        self.raft.write(
+            &mut Io::new(self.env, self.connections),
+            GroupId::META,
+            waiter,
+            &Op::Catalog(&CatalogCommand::Swap(step).to_bytes()),
+        );
     }
 
     /// Replies to the SWAPDB whose pairs the catalog has exchanged by `as_of`.
     fn finish_swap_request(&mut self, client: ClientId, fence: MappingEpoch, as_of: Index) {
-        let Swaps { by_client, watchdog } = &mut self.state.swaps;
+        let Swaps { by_client, watchdog } = &mut *self.swaps;
         let Some(swap) = by_client.get_mut(&client) else { return };
         let Some((ticket, count)) = swap.request.take() else { return };
         swap.committed = count;
@@ -306,34 +325,59 @@ impl Frontend<'_> {
         if swap.kind == Kind::Alone {
             by_client.remove(&client);
         }
-        self.reply_once_applied(ticket, as_of, Bytes::from_static(b"+OK\r\n"));
+        self.changer().reply_once_applied(ticket, as_of, Bytes::from_static(b"+OK\r\n"));
     }
 
     /// Stops trying to commit a swap that another node will commit. If all its databases are fenced, no
     /// client can see the old mapping any more, so the client gets OK.
     fn leave_swap_to_others(&mut self, client: ClientId) {
-        let Some(swap) = self.state.swaps.by_client.get_mut(&client) else { return };
+        let Some(swap) = self.swaps.by_client.get_mut(&client) else { return };
         let is_fenced = |pair: &Pair| self.raft.database(pair.0).is_some_and(is_consistent);
         if let Some((ticket, _)) = swap.request.take_if(|_| swap.pairs.iter().all(is_fenced)) {
             base::mark!("swap_left_to_others");
             swap.committed = swap.pairs.len();
-            self.reply_to_catalog_change(ticket, b"+OK\r\n");
+            self.changer().reply_to_catalog_change(ticket, b"+OK\r\n");
         }
         self.fail_swap(client, RequestError::Unknown);
     }
 
     fn fail_swap(&mut self, client: ClientId, error: RequestError) {
-        let Some(swap) = self.state.swaps.by_client.get_mut(&client) else { return };
+        let Some(swap) = self.swaps.by_client.get_mut(&client) else { return };
         let (request, reply) = (swap.request.take(), error.to_resp());
         swap.stage = Stage::Failed(error);
         if swap.kind == Kind::Alone {
-            self.state.swaps.by_client.remove(&client);
+            self.swaps.by_client.remove(&client);
         }
         match request {
-            Some((ticket, _)) => self.reply_to_catalog_change(ticket, &reply),
-            None => self.resume_held([client]),
+            Some((ticket, _)) => self.changer().reply_to_catalog_change(ticket, &reply),
+            None => self.connections.resume_held([client]),
         }
     }
+
+    fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
+    }
+
+    fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}
+
+/// Parses and checks the arguments of SWAPDB. Returns `None` if both name the same database.
+pub(crate) fn parse_swap(raft: &MultiRaft, args: &[&[u8]]) -> Result<Option<Pair>, Cow<'static, str>> {
+    let number = |arg: &[u8]| parse_integer(arg).and_then(|number| i32::try_from(number).ok());
+    let a = number(args[1]).ok_or("ERR invalid first DB index")?;
+    let b = number(args[2]).ok_or("ERR invalid second DB index")?;
+    let open = |number: i32| {
+        let index = u32::try_from(number).map_err(|_| command::Error::DatabaseIndex.text().into_owned())?;
+        check_database(raft, DatabaseIndex(index))
+    };
+    let (a, b) = (open(a)?, open(b)?);
+    if let Some(catalog) = raft.catalog() {
+        catalog.check_swap(Pair(a, b)).map_err(|reason| format!("ERR {reason}"))?;
+    }
+    Ok((a != b).then_some(Pair(a, b)))
 }
 
 impl Swap {

@@ -73,11 +73,11 @@ impl Frontend<'_> {
         }
         let may_continue = spec.id == id::PSYNC && !replconf.rdb_only;
         if !(may_continue && self.exporter().continue_follower(client, &address, replconf, args)) {
-            let export_id = self.state.next_operation_id();
+            let export_id = self.state.operation_ids.allocate();
             self.exporter().begin_export(export_id, connection, spec, address)?;
         }
         // An invalidation would land in the middle of the file.
-        self.disable_tracking(client);
+        self.invalidator().disable_tracking(client);
         Ok(())
     }
 }

@@ -8,9 +8,15 @@
 //! cached value (its client has disconnected, or has dropped the value), but a cached value never outlives
 //! its entry.
 
+use crate::connection::Connections;
+use crate::connection::reply::Reply;
+use crate::pubsub::Subscriptions;
 use base::{GroupId, Time};
 use bytes::Bytes;
+use env::Env;
 use env::api::ClientId;
+use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -187,6 +193,22 @@ impl TrackingTable {
     /// The prefixes that match a key, with their clients.
     fn prefixes_of(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &BTreeSet<ClientId>)> {
         self.prefixes.iter().filter(move |(prefix, _)| key.starts_with(prefix))
+    }
+}
+
+/// A handle that tracks clients' reads and sends their invalidations.
+#[derive(Debug)]
+pub(crate) struct Invalidator<'a> {
+    pub(crate) tracking: &'a mut TrackingTable,
+    pub(crate) subscriptions: &'a Subscriptions,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl Invalidator<'_> {
+    pub(crate) fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
     }
 }
 

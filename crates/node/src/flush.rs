@@ -39,7 +39,7 @@ impl Node {
         // `flush_commits` sends the barrier's release in this same round.
         self.frontend().exporter().snapshot_at_barrier();
         self.available.flush(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
-        self.frontend().poll_replica_waits();
+        self.frontend().wait_commands().poll_replica_waits();
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.available.tick_repair_commit(io, &mut self.raft);
         self.coordinator.flush_commits(io, &mut self.raft);
@@ -50,7 +50,7 @@ impl Node {
     /// Phase 2: hands results to their waiters. Results precede wake-ups, so that a wake-up finds its
     /// client's last attempt finished. Deferred reads follow the wake-ups, to which the reads have yielded.
     pub(crate) fn deliver_results(&mut self) {
-        self.frontend().flush_slow_log();
+        self.frontend().diagnostics().flush_slow_log();
         self.coordinator.poll_apply_waits(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         self.frontend().handle_coordinator_events();
         self.dispatch_completions();
@@ -58,7 +58,7 @@ impl Node {
             self.handle_digests(self.env.me(), digests);
         }
         for id in self.raft.take_wakeups() {
-            self.frontend().handle_wakeup(id);
+            self.frontend().blocking().handle_wakeup(id);
         }
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.raft.retry_deferred_reads(io);
@@ -95,10 +95,10 @@ impl Node {
         self.drops.request_cleanup();
         self.tick_database_drops();
         self.frontend().refresh_users();
-        self.frontend().refresh_outage_policy();
-        self.frontend().refresh_swap_hold();
+        self.connections.refresh_outage_policy(&self.raft);
+        self.frontend().swapper().refresh_swap_hold();
         if change.databases_changed {
-            self.frontend().rebind_blocked_databases();
+            self.frontend().blocking().rebind_blocked_databases();
         }
         if !change.new_shards.is_empty() {
             self.frontend().handle_new_shards();

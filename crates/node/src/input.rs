@@ -23,11 +23,13 @@ impl Node {
             Input::Backlog { client, bytes } => self.frontend().handle_client_backlog(client, bytes),
             Input::ReadClosed { client } => self.frontend().handle_input_closed(client),
             Input::Closed { client } => self.frontend().handle_client_closed(client),
-            Input::ScriptTaskDone(task) => self.frontend().handle_script_task(*task),
+            Input::ScriptTaskDone(task) => self.frontend().loader().handle_script_task(*task),
             Input::LongOperationDone(operation) => self
                 .raft
                 .handle_long_operation(&mut Io::new(&mut self.env, &mut self.connections), *operation),
-            Input::Migrated { id, outcome } => self.frontend().handle_migration_transfer(id, outcome),
+            Input::Migrated { id, outcome } => {
+                self.frontend().migrator().handle_migration_transfer(id, outcome)
+            }
 
             Input::Peer { from, bytes } => {
                 if let Some(frame) = self.env.delay_inbound(from, bytes) {
@@ -64,11 +66,11 @@ impl Node {
         if let DiskCompletion::Written { token, .. } = completion
             && let Some(took) = self.env.disk_mut().handle_written(token, now)
         {
-            self.frontend().record_fsync(took);
+            self.connections.record_fsync(&mut self.env, took);
         }
         match self.raft.handle_disk_completion(&mut Io::new(&mut self.env, &mut self.connections), completion)
         {
-            Some(DiskEvent::Synced(ticket)) => self.frontend().handle_local_sync(ticket),
+            Some(DiskEvent::Synced(ticket)) => self.frontend().wait_commands().handle_local_sync(ticket),
             Some(DiskEvent::SetAside(group, ticket, path)) => {
                 self.frontend().handle_set_aside(group, ticket, path)
             }
@@ -130,7 +132,7 @@ impl Node {
             PeerMessage::Waits { group, session, message: WaitMessage::Lost }
                 if session == io.env.session() =>
             {
-                self.frontend().handle_waits_lost(from, group)
+                self.frontend().blocking().handle_waits_lost(from, group)
             }
             PeerMessage::Raft { .. }
             | PeerMessage::RaftHeartbeats(_)
@@ -233,7 +235,7 @@ impl Node {
     fn handle_frontend_message(&mut self, from: NodeId, message: PeerMessage) {
         match message {
             PeerMessage::Wakeup { session, id } if session == self.env.session() => {
-                self.frontend().handle_wakeup(id)
+                self.frontend().blocking().handle_wakeup(id)
             }
             PeerMessage::Broadcast { serial, id, request } => {
                 self.frontend().handle_broadcast_request(from, serial, id, &request)

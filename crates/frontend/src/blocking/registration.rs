@@ -3,8 +3,7 @@
 //! A command is registered once, and again with each new leader. A registered command causes no further
 //! traffic: one digest per group renews all registrations, and shows the leader whether a message was lost.
 
-use super::BlockedCommand;
-use crate::frontend::Frontend;
+use super::{BlockedCommand, Blocking};
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
 use env::Io;
@@ -29,17 +28,17 @@ pub(super) struct GroupWaits {
     renew_at: Time,
 }
 
-impl Frontend<'_> {
+impl Blocking<'_> {
     /// Registers a command at the leaders of its keys, unless it is registered.
     pub(super) fn register_blocked(&mut self, id: u64) {
-        self.state.blocked.busy.remove(&id);
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        self.blocked.busy.remove(&id);
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if std::mem::replace(&mut command.registered, true) {
             return;
         }
         for group in command.groups.clone() {
             self.follow_leader(group);
-            let waits = self.state.blocked.groups.entry(group).or_default();
+            let waits = self.blocked.groups.entry(group).or_default();
             waits.ids.insert(id);
             waits.digest.toggle(id);
             self.send_registration(id, group);
@@ -49,19 +48,19 @@ impl Frontend<'_> {
     /// Moves a registered command's registration to its new database. The command keeps its queue position,
     /// and the leader wakes it if there is data.
     pub(super) fn replace_registration(&mut self, id: u64) {
-        let Some(command) = self.state.blocked.commands.get(&id).filter(|it| it.registered) else { return };
+        let Some(command) = self.blocked.commands.get(&id).filter(|it| it.registered) else { return };
         command.groups.clone().into_iter().for_each(|group| self.send_registration(id, group));
     }
 
     /// Removes a command from the wait queues of its keys' leaders.
     pub(super) fn deregister_blocked(&mut self, id: u64) {
         let token = WaitToken { session: self.env.session(), id };
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if !std::mem::take(&mut command.registered) {
             return;
         }
         for group in &command.groups {
-            let Some(waits) = self.state.blocked.groups.get_mut(group) else { continue };
+            let Some(waits) = self.blocked.groups.get_mut(group) else { continue };
             waits.ids.remove(&id);
             waits.digest.toggle(id);
             if let Some(leader) = waits.leader {
@@ -87,11 +86,11 @@ impl Frontend<'_> {
                 cross_shard,
             ))
         };
-        let waiting = self.state.blocked.commands.iter().filter(|(_, command)| !command.abandoned);
+        let waiting = self.blocked.commands.iter().filter(|(_, command)| !command.abandoned);
         for (id, groups, cross_shard) in waiting.filter_map(regrouped).collect::<Vec<_>>() {
             base::mark!("blocked_command_regrouped");
             self.deregister_blocked(id);
-            let Some(command) = self.state.blocked.commands.get_mut(&id) else { continue };
+            let Some(command) = self.blocked.commands.get_mut(&id) else { continue };
             (command.groups, command.cross_shard) = (groups, cross_shard);
             // The leader wakes the command if data has arrived meanwhile.
             if command.waited && command.attempt_since.is_none() {
@@ -104,12 +103,12 @@ impl Frontend<'_> {
     /// An attempt that writes nothing doesn't appear in their logs.
     pub(super) fn report_empty_attempt(&mut self, id: u64) {
         let token = WaitToken { session: self.env.session(), id };
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if !command.cross_shard || !command.spec.is_write() || !std::mem::take(&mut command.woken) {
             return;
         }
         for group in command.groups.iter().filter(|_| command.registered) {
-            if let Some(leader) = self.state.blocked.groups.get(group).and_then(|waits| waits.leader) {
+            if let Some(leader) = self.blocked.groups.get(group).and_then(|waits| waits.leader) {
                 let io = &mut Io::new(self.env, self.connections);
                 self.raft.report_wait_retried(io, leader, *group, token);
             }
@@ -119,9 +118,9 @@ impl Frontend<'_> {
     /// Registers with new leaders, and renews the registrations that are due.
     pub(super) fn tick_registrations(&mut self) {
         let now = self.env.now();
-        for group in self.state.blocked.groups.keys().copied().collect::<Vec<GroupId>>() {
+        for group in self.blocked.groups.keys().copied().collect::<Vec<GroupId>>() {
             self.follow_leader(group);
-            let waits = self.state.blocked.groups.entry(group).or_default();
+            let waits = self.blocked.groups.entry(group).or_default();
             if waits.renew_at > now {
                 continue;
             }
@@ -129,7 +128,7 @@ impl Frontend<'_> {
             waits.renew_at = now + RENEWAL_INTERVAL;
             // The digest of an empty set is still sent, once: a cancellation may have been lost.
             if waits.ids.is_empty() {
-                self.state.blocked.groups.remove(&group);
+                self.blocked.groups.remove(&group);
             }
             let Some(leader) = leader else { continue };
             let io = &mut Io::new(self.env, self.connections);
@@ -141,7 +140,7 @@ impl Frontend<'_> {
 
     /// Handles a leader's report that it has dropped this node's registrations.
     pub fn handle_waits_lost(&mut self, from: NodeId, group: GroupId) {
-        if self.state.blocked.groups.get(&group).is_some_and(|waits| waits.leader == Some(from)) {
+        if self.blocked.groups.get(&group).is_some_and(|waits| waits.leader == Some(from)) {
             self.repeat_registrations(group);
         }
     }
@@ -149,7 +148,7 @@ impl Frontend<'_> {
     /// Registers a group's commands again if its leader has changed.
     fn follow_leader(&mut self, group: GroupId) {
         let leader = self.raft.leader_of(self.env, group);
-        let waits = self.state.blocked.groups.entry(group).or_default();
+        let waits = self.blocked.groups.entry(group).or_default();
         if waits.leader != leader {
             waits.leader = leader;
             waits.renew_at = self.env.now() + FIRST_RENEWAL_AFTER;
@@ -158,14 +157,14 @@ impl Frontend<'_> {
     }
 
     fn repeat_registrations(&mut self, group: GroupId) {
-        let ids = self.state.blocked.groups.get(&group).map(|waits| waits.ids.clone());
+        let ids = self.blocked.groups.get(&group).map(|waits| waits.ids.clone());
         for id in ids.unwrap_or_default() {
             self.send_registration(id, group);
         }
     }
 
     fn send_registration(&mut self, id: u64, group: GroupId) {
-        let blocked = &self.state.blocked;
+        let blocked = &*self.blocked;
         let (Some(command), Some(&GroupWaits { leader: Some(leader), .. })) =
             (blocked.commands.get(&id), blocked.groups.get(&group))
         else {

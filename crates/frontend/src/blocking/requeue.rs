@@ -7,8 +7,7 @@
 //! long as the node runs, and one that fails on the key is logged. Log lines name commands and keys, never
 //! elements.
 
-use super::BlockedCommand;
-use crate::frontend::Frontend;
+use super::{BlockedCommand, Blocking};
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use coordinator::split::next_reply;
@@ -72,7 +71,7 @@ fn invocation<'a>(database: DatabaseId, args: Args<'a>) -> Option<Invocation<'a>
     })
 }
 
-impl Frontend<'_> {
+impl Blocking<'_> {
     /// Proposes a lookup of the keys' expiries right before a pop, which may delete a key. The lookup goes
     /// through the log, so it sees the same state as the pop, and its reply is equally recoverable after a
     /// partition.
@@ -88,7 +87,7 @@ impl Frontend<'_> {
     }
 
     fn handle_expiries_reply(&mut self, id: u64, outcome: &[u8]) {
-        let (Some(command), [1, replies @ ..]) = (self.state.blocked.commands.get(&id), outcome) else {
+        let (Some(command), [1, replies @ ..]) = (self.blocked.commands.get(&id), outcome) else {
             return;
         };
         let (mut replies, mut expiries) = (replies, Vec::new());
@@ -99,7 +98,7 @@ impl Frontend<'_> {
                 expiries.push((Bytes::copy_from_slice(key), UnixMillis(at as u64)));
             }
         }
-        self.state.blocked.set_expiries(id, expiries);
+        self.blocked.set_expiries(id, expiries);
     }
 
     /// Requeues the elements in a command's reply.
@@ -107,20 +106,18 @@ impl Frontend<'_> {
         if base::bug!(self.env.config().bugs.skips_requeue) {
             return;
         }
-        let Some(requeue) =
-            self.state.blocked.commands.get(&id).and_then(|command| Requeue::of(command, reply))
+        let Some(requeue) = self.blocked.commands.get(&id).and_then(|command| Requeue::of(command, reply))
         else {
             return;
         };
         self.env.log(Level::Info, format!("{} is being requeued", requeue.describe()));
-        self.state.blocked.next += 1;
-        self.send_requeue(self.state.blocked.next, requeue);
+        self.blocked.next += 1;
+        self.send_requeue(self.blocked.next, requeue);
     }
 
     /// Sends the requeues that aren't in flight.
     pub(super) fn send_requeues(&mut self) {
-        let due: Vec<_> =
-            self.state.blocked.requeues.extract_if(.., |_, requeue| !requeue.is_in_flight).collect();
+        let due: Vec<_> = self.blocked.requeues.extract_if(.., |_, requeue| !requeue.is_in_flight).collect();
         for (id, requeue) in due {
             self.send_requeue(id, requeue);
         }
@@ -143,7 +140,7 @@ impl Frontend<'_> {
             self.write_recoverably(group, waiter, &Op::Wakeup { token, invocation });
         }
         requeue.is_in_flight = true;
-        self.state.blocked.requeues.insert(id, requeue);
+        self.blocked.requeues.insert(id, requeue);
     }
 
     /// The write set that creates the key with the elements and its expiry, on condition that it doesn't
@@ -159,7 +156,7 @@ impl Frontend<'_> {
 
     /// Handles the reply to a requeue. If `id` names a blocked command, the reply answers `look_up_expiries`.
     pub fn handle_requeue_reply(&mut self, id: u64, result: Result<Bytes, RequestError>) {
-        let Some(mut requeue) = self.state.blocked.requeues.remove(&id) else {
+        let Some(mut requeue) = self.blocked.requeues.remove(&id) else {
             return self.handle_expiries_reply(id, &result.unwrap_or_else(|error| error.to_resp()));
         };
         let result = result.and_then(|reply| {
@@ -169,7 +166,7 @@ impl Frontend<'_> {
             Err(error) if error.is_retryable() || error.is_no_quorum() => {
                 base::mark!("requeue_retried");
                 requeue.is_in_flight = false;
-                self.state.blocked.requeues.insert(id, requeue);
+                self.blocked.requeues.insert(id, requeue);
             }
             Err(error) => {
                 let fate = if error.is_unknown() { "may be lost" } else { "is lost" };
@@ -187,7 +184,7 @@ impl Frontend<'_> {
 
     /// Logs a warning if a failed attempt may have popped elements for a client that is gone.
     pub(super) fn log_unknown_outcome(&mut self, id: u64, error: &RequestError) {
-        if let Some(command) = self.state.blocked.commands.get(&id)
+        if let Some(command) = self.blocked.commands.get(&id)
             && error.is_unknown()
             && command.spec.is_write()
             && command.client_is_gone(self.connections)

@@ -1,8 +1,7 @@
 //! Periodic work for blocking commands: timeouts, retries, and attempts whose shard has no
 //! quorum.
 
-use super::BlockedCommand;
-use crate::frontend::Frontend;
+use super::{BlockedCommand, Blocking};
 use base::{Duration, Time};
 use bytes::Bytes;
 use env::Io;
@@ -39,18 +38,18 @@ impl BlockedCommand {
     }
 }
 
-impl Frontend<'_> {
+impl Blocking<'_> {
     /// Times out, retries and re-registers blocked commands, and resends requeues.
-    pub(crate) fn tick_blocked(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.send_requeues();
         self.tick_registrations();
-        if self.state.blocked.commands.is_empty() {
-            return self.state.blocked.timed_out.clear();
+        if self.blocked.commands.is_empty() {
+            return self.blocked.timed_out.clear();
         }
         let (now, limit) = (self.env.now(), self.env.config().request_timeout);
-        let busy = self.state.blocked.busy.iter().copied();
-        for id in busy.chain(self.state.blocked.waiting.overdue(now)).collect::<BTreeSet<u64>>() {
-            let Some(command) = self.state.blocked.commands.get(&id) else { continue };
+        let busy = self.blocked.busy.iter().copied();
+        for id in busy.chain(self.blocked.waiting.overdue(now)).collect::<BTreeSet<u64>>() {
+            let Some(command) = self.blocked.commands.get(&id) else { continue };
             if command.attempt_since.is_some() {
                 self.tick_attempt(id, limit);
             } else if command.has_timed_out(now, limit) {
@@ -69,7 +68,7 @@ impl Frontend<'_> {
     }
 
     fn retry_periodic(&mut self, now: Time) {
-        let blocked = &mut self.state.blocked;
+        let blocked = &mut *self.blocked;
         let mut due = Vec::new();
         for (id, (at, interval)) in blocked.periodic.iter_mut().filter(|(_, (at, _))| now >= *at) {
             *at = now + *interval;
@@ -83,7 +82,7 @@ impl Frontend<'_> {
     /// Ends a client's blocked command, if it has one, with the error of an outage. A pop in flight is
     /// abandoned instead.
     pub(crate) fn refuse_blocked_client(&mut self, client: ClientId, error: Bytes) {
-        if let Some(id) = self.state.blocked.by_client.get(&client).copied() {
+        if let Some(id) = self.blocked.by_client.get(&client).copied() {
             self.finish_after_attempt(id, error);
             self.tick_attempt(id, Duration::ZERO);
         }
@@ -92,7 +91,7 @@ impl Frontend<'_> {
     /// Gives up an attempt that is no longer wanted, or that has no quorum after `attempt_timeout`.
     fn tick_attempt(&mut self, id: u64, attempt_timeout: Duration) {
         let (now, limit) = (self.env.now(), self.env.config().request_timeout);
-        let command = self.state.blocked.commands.get(&id);
+        let command = self.blocked.commands.get(&id);
         // A probe changes nothing, and times out like any read.
         let Some(command) = command.filter(|command| !command.abandoned && !command.probing) else { return };
         let is_unwanted = command.has_timed_out(now, limit)
@@ -104,7 +103,11 @@ impl Frontend<'_> {
         );
         if is_late
             && command.spec.is_write()
-            && self.attempt_groups(id).into_iter().any(|group| self.raft.lacks_majority(self.env, group))
+            && self
+                .blocked
+                .attempt_groups(self.raft, id)
+                .into_iter()
+                .any(|group| self.raft.lacks_majority(self.env, group))
         {
             match attempt_id {
                 Some(attempt_id)
@@ -135,7 +138,7 @@ impl Frontend<'_> {
     fn abandon_attempt(&mut self, id: u64) {
         base::mark!("blocking_attempt_abandoned");
         self.reply_to_blocked(id, &RequestError::Unknown.to_resp());
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         (command.abandoned, command.final_reply) = (true, Some(Bytes::new()));
         for group in &command.groups {
             self.raft.cancel_attempt(*group, id);
@@ -144,15 +147,15 @@ impl Frontend<'_> {
 
     /// Ends a command with its nil reply.
     pub(super) fn time_out_blocked(&mut self, id: u64) {
-        let Some(nil) = self.state.blocked.commands.get(&id).map(BlockedCommand::timeout_reply) else {
+        let Some(nil) = self.blocked.commands.get(&id).map(BlockedCommand::timeout_reply) else {
             return;
         };
         self.reply_to_blocked(id, &nil);
-        if let Some(command) = self.state.blocked.remove(id).filter(|command| command.spec.is_write()) {
-            if self.state.blocked.timed_out.len() == TIMED_OUT_MAX {
-                self.state.blocked.timed_out.pop_front();
+        if let Some(command) = self.blocked.remove(id).filter(|command| command.spec.is_write()) {
+            if self.blocked.timed_out.len() == TIMED_OUT_MAX {
+                self.blocked.timed_out.pop_front();
             }
-            self.state.blocked.timed_out.push_back((id, command));
+            self.blocked.timed_out.push_back((id, command));
         }
     }
 
@@ -160,12 +163,11 @@ impl Frontend<'_> {
     /// oldest waiter, and among many workers the oldest is always about to time out. Over a slow link, no
     /// wake-up would otherwise arrive in time.
     pub(super) fn pass_wakeup_on(&mut self, id: u64) {
-        let place = self.state.blocked.timed_out.iter().rposition(|(late, _)| *late == id);
-        let Some((_, late)) = place.and_then(|place| self.state.blocked.timed_out.remove(place)) else {
+        let place = self.blocked.timed_out.iter().rposition(|(late, _)| *late == id);
+        let Some((_, late)) = place.and_then(|place| self.blocked.timed_out.remove(place)) else {
             return;
         };
-        if let Some((next, _)) =
-            self.state.blocked.commands.iter().find(|(_, command)| command.can_replace(&late))
+        if let Some((next, _)) = self.blocked.commands.iter().find(|(_, command)| command.can_replace(&late))
         {
             base::mark!("late_wakeup_passed_on");
             self.attempt_blocked(*next, true);

@@ -1,8 +1,12 @@
 //! The ACL command: the cluster's users and permissions, and this node's ACL log.
 
 use super::{CommandResult, is, lossy};
-use crate::auth::log::Entry;
-use crate::frontend::Frontend;
+use crate::auth::Users;
+use crate::auth::log::{AccessLog, Entry};
+use crate::catalog_change::{CatalogChanger, CatalogChanges};
+use crate::connection::Connections;
+use crate::connection::reply::Reply;
+use crate::diagnostics::slowlog::SlowLog;
 use base::UnixMillis;
 use bytes::Bytes;
 use catalog::acl::{DEFAULT, Selector, rules};
@@ -11,6 +15,8 @@ use command::categories::{Category, NAMES};
 use command::table::COMMANDS;
 use command::{Error, Spec};
 use env::request::ConnectionId;
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use resp::Writer;
 use resp::number::parse_integer;
 use sha2::{Digest, Sha256};
@@ -26,7 +32,19 @@ const LOG_COUNT_DEFAULT: i64 = 10;
 const NO_ACL_FILE: &str = "ERR This Redis instance is not configured to use an ACL file: users live in the cluster, where ACL SETUSER \
     changes them durably and on every node, so there is nothing to load";
 
-impl Frontend<'_> {
+/// A handle that runs the ACL command. It changes users only through the catalog.
+#[derive(Debug)]
+pub(crate) struct AclCommands<'a> {
+    pub(crate) acl_log: &'a mut AccessLog,
+    pub(crate) users: &'a Users,
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl AclCommands<'_> {
     pub(super) fn acl_command(
         &mut self,
         connection: ConnectionId,
@@ -37,22 +55,22 @@ impl Frontend<'_> {
             ("whoami", _) => {
                 let Some(client) = self.connections.get(connection) else { return Ok(()) };
                 let name = client.user().name().clone();
-                self.reply(connection, |reply| reply.bulk(&name));
+                self.reply(connection).with(|reply| reply.bulk(&name));
             }
             ("users", _) => {
-                let names: Vec<Bytes> = self.state.users.iter().map(|user| user.name().clone()).collect();
-                self.reply(connection, |reply| {
+                let names: Vec<Bytes> = self.users.iter().map(|user| user.name().clone()).collect();
+                self.reply(connection).with(|reply| {
                     reply.array(names.len());
                     names.iter().for_each(|name| reply.bulk(name));
                 });
             }
             ("list", _) => {
-                let lines =
-                    self.state.users.iter().map(|access| {
-                        [b"user ", &access.name()[..], b" ", &access.user().describe()].concat()
-                    });
+                let lines = self
+                    .users
+                    .iter()
+                    .map(|access| [b"user ", &access.name()[..], b" ", &access.user().describe()].concat());
                 let lines: Vec<Vec<u8>> = lines.collect();
-                self.reply(connection, |reply| {
+                self.reply(connection).with(|reply| {
                     reply.array(lines.len());
                     lines.iter().for_each(|line| reply.bulk(line));
                 });
@@ -60,7 +78,7 @@ impl Frontend<'_> {
             ("getuser", [name]) => self.get_user(connection, name),
             ("setuser", [name, rules @ ..]) => return self.set_user(connection, name, rules, args),
             ("deluser", names) => return self.delete_users(connection, names, args),
-            ("cat", []) => self.reply(connection, |reply| {
+            ("cat", []) => self.reply(connection).with(|reply| {
                 reply.array(NAMES.len());
                 NAMES.iter().for_each(|name| reply.text(name));
             }),
@@ -78,20 +96,17 @@ impl Frontend<'_> {
             }
             ("log", []) => self.reply_acl_log(connection, LOG_COUNT_DEFAULT),
             ("log", [reset]) if is(reset, "reset") => {
-                self.state.acl_log.clear();
-                return self.reply_ok(connection);
+                self.acl_log.clear();
+                return self.reply(connection).ok();
             }
             ("log", [count]) => {
                 let count = parse_integer(count).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
                 self.reply_acl_log(connection, count);
             }
             // Any visible user is already durable on a quorum.
-            ("save", _) => return self.reply_ok(connection),
+            ("save", _) => return self.reply(connection).ok(),
             ("load", _) => return Err(NO_ACL_FILE.into()),
-            ("help", _) => {
-                let container = command::lookup(b"acl").expect("ACL is in the table");
-                self.reply(connection, |reply| command::introspect::help(container, reply));
-            }
+            ("help", _) => return self.reply(connection).help("acl"),
             _ => {
                 return Err(format!(
                     "ERR unknown subcommand or wrong number of arguments for '{}'. Try ACL HELP.",
@@ -104,11 +119,11 @@ impl Frontend<'_> {
     }
 
     fn get_user(&mut self, connection: ConnectionId, name: &[u8]) {
-        let Some(access) = self.state.users.get(name).cloned() else {
-            return self.reply(connection, |reply| reply.null());
+        let Some(access) = self.users.get(name).cloned() else {
+            return self.reply(connection).with(|reply| reply.null());
         };
         let user = access.user();
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.map(6);
             reply.text("flags");
             reply.set(user.flags().count());
@@ -139,7 +154,7 @@ impl Frontend<'_> {
         }
         let rules = rules::parse_all(rules).map_err(|error| format!("ERR {error}"))?;
         let command = CatalogCommand::SetUser { name: Bytes::copy_from_slice(name), rules };
-        self.change_catalog(connection, args, &command);
+        self.changer().change_catalog(connection, args, &command);
         Ok(())
     }
 
@@ -150,11 +165,16 @@ impl Frontend<'_> {
         let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
         if base::bug!(self.env.config().bugs.deluser_replies_early) {
             let change = base::codec::Encode::to_bytes(&CatalogCommand::DeleteUsers { names });
-            self.write(base::GroupId::META, env::request::Waiter::None, &shard::op::Op::Catalog(&change));
-            self.reply(connection, |reply| reply.count(1));
+            self.raft.write(
+                &mut Io::new(self.env, self.connections),
+                base::GroupId::META,
+                env::request::Waiter::None,
+                &shard::op::Op::Catalog(&change),
+            );
+            self.reply(connection).with(|reply| reply.count(1));
             return Ok(());
         }
-        self.change_catalog(connection, args, &CatalogCommand::DeleteUsers { names });
+        self.changer().change_catalog(connection, args, &CatalogCommand::DeleteUsers { names });
         Ok(())
     }
 
@@ -163,7 +183,7 @@ impl Frontend<'_> {
             Category::parse(name).ok_or_else(|| format!("ERR Unknown category '{}'", lossy(name)))?;
         let all = COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
         let found: Vec<&str> = all.filter(|spec| category.has(spec)).map(|spec| spec.name).collect();
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.array(found.len());
             found.iter().for_each(|name| reply.text(name));
         });
@@ -171,7 +191,7 @@ impl Frontend<'_> {
     }
 
     fn dry_run(&mut self, connection: ConnectionId, name: &[u8], args: &[&[u8]]) -> CommandResult {
-        let user = self.state.users.get(name);
+        let user = self.users.get(name);
         let user = user.ok_or_else(|| format!("ERR User '{}' not found", lossy(name)))?;
         let spec = match command::resolve(args) {
             Ok(spec) => spec,
@@ -179,7 +199,7 @@ impl Frontend<'_> {
             Err(_) => return Err(format!("ERR Command '{}' not found", lossy(args[0])).into()),
         };
         let result = user.check(spec, args).map_err(|denied| denied.text_for_dry_run(spec, args));
-        self.reply(connection, |reply| match result {
+        self.reply(connection).with(|reply| match result {
             Ok(()) => reply.ok(),
             Err(why) => reply.text(&why),
         });
@@ -203,17 +223,26 @@ impl Frontend<'_> {
             digits.extend(hash.finalize().iter().map(|byte| format!("{byte:02x}")));
         }
         digits.truncate(length);
-        self.reply(connection, |reply| reply.text(&digits));
+        self.reply(connection).with(|reply| reply.text(&digits));
     }
 
     fn reply_acl_log(&mut self, connection: ConnectionId, count: i64) {
-        let count = usize::try_from(count).unwrap_or(0).min(self.state.acl_log.entries().len());
+        let count = usize::try_from(count).unwrap_or(0).min(self.acl_log.entries().len());
         let now = self.env.wall();
-        let entries: Vec<Entry> = self.state.acl_log.entries().take(count).cloned().collect();
-        self.reply(connection, |reply| {
+        let entries: Vec<Entry> = self.acl_log.entries().take(count).cloned().collect();
+        self.reply(connection).with(|reply| {
             reply.array(entries.len());
             entries.iter().for_each(|entry| describe_entry(entry, now, reply));
         });
+    }
+
+    fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
+    }
+
+    fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
     }
 }
 

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use command::Spec;
+use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 
 /// The status reply to BGSAVE.
 const SAVED: &str = "every acknowledged write is on disk already, nothing is left to save; \
@@ -23,7 +25,7 @@ impl Frontend<'_> {
         match (spec.name, &args[1..]) {
             ("save", _) => {
                 self.reset_changes();
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
             ("bgsave", [option]) if is(option, "cancel") => {
                 Err("ERR Background saving is currently not in progress or scheduled".into())
@@ -31,28 +33,28 @@ impl Frontend<'_> {
             ("bgsave", [option]) if !is(option, "schedule") => Err(syntax()),
             ("bgsave", [] | [_]) => {
                 self.reset_changes();
-                self.reply_status(connection, SAVED)
+                self.reply(connection).status(SAVED)
             }
             ("bgsave", _) => Err(syntax()),
             ("bgrewriteaof", _) => {
-                self.reply_status(connection, "the log is shortened by itself, nothing is left to rewrite")
+                self.reply(connection).status("the log is shortened by itself, nothing is left to rewrite")
             }
             ("lastsave", _) => {
                 let now = self.env.wall().0 / 1000;
-                self.reply(connection, |reply| reply.count(now));
+                self.reply(connection).with(|reply| reply.count(now));
                 Ok(())
             }
-            ("role", _) if self.port_of(connection) == status::sentinel::Port::Sentinel => {
-                let names = self.sentinel_names();
-                self.reply(connection, |reply| status::sentinel::role_of_sentinel(&names, reply));
+            ("role", _) if self.connections.port_of(connection) == status::sentinel::Port::Sentinel => {
+                let names = self.state.sentinel.names(self.raft);
+                self.reply(connection).with(|reply| status::sentinel::role_of_sentinel(&names, reply));
                 Ok(())
             }
             ("role", _) => {
-                let status = self.status_for(connection);
-                self.reply(connection, |reply| status::sentinel::role(&status, reply));
+                let status = self.inspector().status_for(connection);
+                self.reply(connection).with(|reply| status::sentinel::role(&status, reply));
                 Ok(())
             }
-            ("replicaof" | "slaveof", [host, port]) if is(host, "no") && is(port, "one") => self.reply_ok(connection),
+            ("replicaof" | "slaveof", [host, port]) if is(host, "no") && is(port, "one") => self.reply(connection).ok(),
             ("replicaof" | "slaveof", _) => Err("ERR a node of Sihai follows no other server: copy its data with \
                  'sihai import --from redis://HOST:PORT', or join a cluster with 'sihai serve --join HOST:PEERPORT'"
                 .into()),
@@ -61,12 +63,12 @@ impl Frontend<'_> {
             }
             ("shutdown", _) => self.shutdown_command(connection, args),
             ("module|list", _) => {
-                self.reply(connection, status::format::write_modules);
+                self.reply(connection).with(status::format::write_modules);
                 Ok(())
             }
-            ("module|help", _) => self.reply_help(connection, "module"),
+            ("module|help", _) => self.reply(connection).help("module"),
             ("pfselftest", _) => match command::families::hyperloglog::self_test() {
-                Ok(()) => self.reply_ok(connection),
+                Ok(()) => self.reply(connection).ok(),
                 Err(text) => Err(text.into()),
             },
             _ => Err("ERR there are no modules in Sihai; JSON and Bloom filters are built in".into()),
@@ -108,12 +110,12 @@ impl Frontend<'_> {
             // A node that refuses clients because of a fault may still vote, but may never apply the
             // catalog's answer. Such a node checks the majorities by itself.
             let asks_catalog = self.raft.serves_clients(self.env, me);
-            self.check_majorities(catalog, &down, asks_catalog)?;
+            check_majorities(self.env, self.raft, catalog, &down, asks_catalog)?;
             if asks_catalog {
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };
                 // The node stops when it has applied the change, even if this reply is lost.
-                if let Some(ticket) = self.await_catalog_change(connection, args) {
-                    self.change_catalog_for(ticket, &drain, Some(Bytes::new()));
+                if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+                    self.changer().change_catalog_for(ticket, &drain, Some(Bytes::new()));
                 }
                 return Ok(());
             }
@@ -121,32 +123,36 @@ impl Frontend<'_> {
         self.raft.stop(self.env);
         Ok(())
     }
+}
 
-    /// Fails if a group would have no majority without this node. With `asks_catalog`, the catalog checks
-    /// most groups. It knows only the intended voters, so groups whose replicas are moving are still checked
-    /// here.
-    fn check_majorities(&self, catalog: &Catalog, down: &[NodeId], asks_catalog: bool) -> CommandResult {
-        let me = self.env.me();
-        let is_here = |voter: &ReplicaId| catalog.host_of(voter.node) == catalog.host_of(me);
-        let stays = |voter: &&ReplicaId| {
-            !is_here(voter)
-                && !down.contains(&voter.node)
-                && catalog.drained_incarnation(voter.node).is_none()
-        };
-        for (group, wanted) in catalog.placement() {
-            let Some(actual) = self.raft.replica(*group).map(|it| it.raft().membership()) else { continue };
-            for voters in [&actual.voters, &actual.outgoing] {
-                let is_moving = voters.iter().any(|voter| !wanted.replicas.contains(voter));
-                if (is_moving || !asks_catalog && self.raft.leader_of(self.env, *group).is_some())
-                    && voters.iter().any(is_here)
-                    && voters.iter().filter(stays).count() <= voters.len() / 2
-                {
-                    let when = if is_moving { " while its replicas move" } else { "" };
-                    let why = format!("without it, {group} would have no majority{when}");
-                    return Err(format!("ERR node {me} keeps running: {why}").into());
-                }
+/// Fails if a group would have no majority without this node. With `asks_catalog`, the catalog checks
+/// most groups. It knows only the intended voters, so groups whose replicas are moving are still checked
+/// here.
+fn check_majorities(
+    env: &Env,
+    raft: &MultiRaft,
+    catalog: &Catalog,
+    down: &[NodeId],
+    asks_catalog: bool,
+) -> CommandResult {
+    let me = env.me();
+    let is_here = |voter: &ReplicaId| catalog.host_of(voter.node) == catalog.host_of(me);
+    let stays = |voter: &&ReplicaId| {
+        !is_here(voter) && !down.contains(&voter.node) && catalog.drained_incarnation(voter.node).is_none()
+    };
+    for (group, wanted) in catalog.placement() {
+        let Some(actual) = raft.replica(*group).map(|it| it.raft().membership()) else { continue };
+        for voters in [&actual.voters, &actual.outgoing] {
+            let is_moving = voters.iter().any(|voter| !wanted.replicas.contains(voter));
+            if (is_moving || !asks_catalog && raft.leader_of(env, *group).is_some())
+                && voters.iter().any(is_here)
+                && voters.iter().filter(stays).count() <= voters.len() / 2
+            {
+                let when = if is_moving { " while its replicas move" } else { "" };
+                let why = format!("without it, {group} would have no majority{when}");
+                return Err(format!("ERR node {me} keeps running: {why}").into());
             }
         }
-        Ok(())
     }
+    Ok(())
 }

@@ -1,15 +1,20 @@
 //! SIHAI BACKUP and SIHAI RESTORE: the steps by which `sihai backup` and `sihai restore` drive a node.
 
 use super::{CommandResult, is, lossy, syntax};
-use crate::frontend::Frontend;
+use crate::catalog_change::{CatalogChanger, CatalogChanges};
+use crate::connection::Connections;
+use crate::connection::reply::Reply;
+use crate::diagnostics::slowlog::SlowLog;
+use backup::Backups;
 use base::GroupId;
 use base::codec::Decode;
 use bytes::Bytes;
 use catalog::backup::{BackupChange, BackupPlan, Location, option};
 use catalog::command::CatalogCommand;
 use catalog::forecast::Addition;
-use env::Io;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use resp::number::parse_integer;
 use resp::{Protocol, Writer};
 use shard::op::Op;
@@ -20,18 +25,29 @@ const LOCATION_BYTES_MAX: usize = 16 << 10;
 /// An upper bound on the data that a restore adds, which keeps sums of sizes from overflowing.
 const ADDED_BYTES_MAX: u64 = 1 << 56;
 
-impl Frontend<'_> {
+/// A handle that runs SIHAI BACKUP and SIHAI RESTORE.
+#[derive(Debug)]
+pub(crate) struct BackupCommands<'a> {
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) backups: &'a mut Backups,
+}
+
+impl BackupCommands<'_> {
     pub(super) fn backup_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let Some(client) = self.connections.at(connection).map(|client| client.id()) else { return Ok(()) };
         let failed = |why| format!("ERR the backup can't be taken: {why}");
         match &args[2..] {
             [step] if is(step, "open") => {
                 self.backups.open_download(client, self.env.now()).map_err(failed)?;
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
             [step] if is(step, "read") => {
                 let piece = self.backups.read_download(client, self.env.now()).map_err(failed)?;
-                self.reply_consumed(connection, |reply| {
+                self.connections.reply_consumed(connection, |reply| {
                     let Some(piece) = piece else { return reply.array(0) };
                     reply.array(5);
                     reply.bulk(piece.name.as_bytes());
@@ -42,7 +58,7 @@ impl Frontend<'_> {
                 });
             }
             [step] if is(step, "stop") => {
-                self.change_catalog(connection, args, &CatalogCommand::Backup(BackupChange::Stop))
+                self.changer().change_catalog(connection, args, &CatalogCommand::Backup(BackupChange::Stop))
             }
             [step, url, full_every_ms, keep_ms, options @ ..]
                 if is(step, "start") && options.len() % 2 == 0 =>
@@ -71,19 +87,20 @@ impl Frontend<'_> {
         match &args[2..] {
             [step] if is(step, "note") => {
                 let note = self.raft.catalog().and_then(|catalog| catalog.restore_note()).map(str::to_owned);
-                self.reply(connection, |reply| reply.bulk_or_null(note.as_deref().map(str::as_bytes)));
+                self.reply(connection).with(|reply| reply.bulk_or_null(note.as_deref().map(str::as_bytes)));
             }
             [step, additions] if is(step, "fit") => {
                 let additions = parse_additions(additions).ok_or("ERR that is no step of a restore")?;
                 let catalog = self.raft.catalog().ok_or("TRYAGAIN this node doesn't know its cluster yet")?;
                 let shortage = self.raft.shortage_with(self.env, catalog, &additions);
-                self.reply(connection, |reply| reply.bulk_or_null(shortage.as_deref().map(str::as_bytes)));
+                self.reply(connection)
+                    .with(|reply| reply.bulk_or_null(shortage.as_deref().map(str::as_bytes)));
             }
             [step, additions] if is(step, "elements") => {
                 let additions = parse_additions(additions).ok_or("ERR that is no step of a restore")?;
                 let catalog = self.raft.catalog().ok_or("TRYAGAIN this node doesn't know its cluster yet")?;
                 let limits = self.raft.element_limits(self.env, catalog, &additions).unwrap_or_default();
-                self.reply(connection, |reply| {
+                self.reply(connection).with(|reply| {
                     reply.array(2 * limits.len());
                     limits.iter().flatten().for_each(|bytes| reply.integer(*bytes as i64));
                 });
@@ -97,7 +114,12 @@ impl Frontend<'_> {
                 let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
                 let ticket = self.connections.ticket(connection, Some(group));
                 self.connections.suspend(connection);
-                self.write(group, Waiter::Client(ticket), &Op::RaiseRevisions(base::Revision(floor)));
+                self.raft.write(
+                    &mut Io::new(self.env, self.connections),
+                    group,
+                    Waiter::Client(ticket),
+                    &Op::RaiseRevisions(base::Revision(floor)),
+                );
             }
             [step, change] if is(step, "catalog") => {
                 let change = BackupChange::from_bytes(Bytes::copy_from_slice(change)).ok();
@@ -105,7 +127,7 @@ impl Frontend<'_> {
                     change.filter(BackupChange::is_of_restore).ok_or("ERR that is no step of a restore")?;
 
                 // The slow log mustn't show the digests of passwords.
-                self.change_catalog(connection, &args[..3], &CatalogCommand::Backup(change));
+                self.changer().change_catalog(connection, &args[..3], &CatalogCommand::Backup(change));
             }
             _ => return Err(syntax()),
         }
@@ -113,7 +135,7 @@ impl Frontend<'_> {
     }
 
     /// Ends disconnected clients' downloads, and starts a continuous backup once its location is checked.
-    pub(crate) fn tick_backups(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.backups.retain_downloads(|client| self.connections.find(client).is_some());
         if let Some((ticket, checked)) = self.backups.poll_check(self.env.now()) {
             self.finish_start(ticket, checked);
@@ -121,10 +143,10 @@ impl Frontend<'_> {
     }
 
     fn start_backup(&mut self, connection: ConnectionId, args: &[&[u8]], mut plan: BackupPlan) {
-        let Some(ticket) = self.await_catalog_change(connection, args) else { return };
+        let Some(ticket) = self.changer().await_catalog_change(connection, args) else { return };
         // A running backup keeps its id and its location, so there is nothing to check.
         if let Some(running) = self.raft.catalog().and_then(|catalog| catalog.backup()) {
-            if self.asks_for(&plan.location, &running.plan.location) {
+            if asks_for(self.env, &plan.location, &running.plan.location) {
                 plan.location = running.plan.location.clone();
             }
             return self.finish_start(ticket, Ok(plan));
@@ -135,30 +157,39 @@ impl Frontend<'_> {
         }
     }
 
-    /// Whether the `given` location equals the `running` backup's location, except for omitted options.
-    fn asks_for(&self, given: &Location, running: &Location) -> bool {
-        let uses_own_key = running.options.contains_key(option::NODE_KEY);
-        let own_key = self.env.config().backup_key_file.as_ref().filter(|_| uses_own_key);
-        let is_kept = |(name, value): (&String, &String)| {
-            running.options.get(name).or(own_key.filter(|_| name == option::KEY_FILE)) == Some(value)
-        };
-        given.url == running.url && given.options.iter().all(is_kept)
-    }
-
     fn finish_start(&mut self, ticket: ReplyTicket, checked: Result<BackupPlan, String>) {
         match checked {
             Ok(plan) => {
                 let start = BackupChange::Start(plan, self.env.agreed_wall());
-                self.change_catalog_for(ticket, &CatalogCommand::Backup(start), None);
+                self.changer().change_catalog_for(ticket, &CatalogCommand::Backup(start), None);
             }
             Err(why) => {
                 let mut reply = Vec::new();
                 Writer::new(&mut reply, Protocol::Resp2)
                     .error(format!("ERR the backup wasn't started: {why}"));
-                self.reply_to_catalog_change(ticket, &reply);
+                self.changer().reply_to_catalog_change(ticket, &reply);
             }
         }
     }
+
+    fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
+    }
+
+    fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}
+
+/// Whether the `given` location equals the `running` backup's location, except for omitted options.
+fn asks_for(env: &Env, given: &Location, running: &Location) -> bool {
+    let uses_own_key = running.options.contains_key(option::NODE_KEY);
+    let own_key = env.config().backup_key_file.as_ref().filter(|_| uses_own_key);
+    let is_kept = |(name, value): (&String, &String)| {
+        running.options.get(name).or(own_key.filter(|_| name == option::KEY_FILE)) == Some(value)
+    };
+    given.url == running.url && given.options.iter().all(is_kept)
 }
 
 fn parse_additions(arg: &[u8]) -> Option<Vec<Addition>> {

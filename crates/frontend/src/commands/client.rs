@@ -2,8 +2,9 @@
 
 use super::{CommandResult, is, lossy, on_off, syntax};
 use crate::commands::connection::{check_name_length, is_printable};
+use crate::connection::ids::{local_id, public_id};
 use crate::connection::info::describe;
-use crate::connection::{ClientOption, ReplyMode};
+use crate::connection::{ClientOption, Connections, ReplyMode};
 use crate::diagnostics::traffic::request_bytes;
 use crate::frontend::Frontend;
 use bytes::Bytes;
@@ -13,6 +14,14 @@ use resp::number::parse_integer;
 
 /// The reply to a client that CLIENT UNBLOCK … ERROR unblocks.
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+
+impl Connections {
+    fn clear_argv_bytes(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.get(connection) {
+            client.set_argv_bytes(0);
+        }
+    }
+}
 
 impl Frontend<'_> {
     pub(super) fn client_command(
@@ -26,14 +35,13 @@ impl Frontend<'_> {
         match (spec.short_name(), &args[2..]) {
             ("id", _) => {
                 let id = client.id();
-                let id = self.public_id(id);
-                self.reply(connection, |reply| reply.count(id));
+                let id = public_id(self.env, self.raft, id);
+                self.reply(connection).with(|reply| reply.count(id));
             }
             ("getname", _) => {
                 let name = client.name().to_vec();
-                self.reply(connection, |reply| {
-                    reply.bulk_or_null(Some(&name[..]).filter(|name| !name.is_empty()))
-                });
+                self.reply(connection)
+                    .with(|reply| reply.bulk_or_null(Some(&name[..]).filter(|name| !name.is_empty())));
             }
             ("setname", [name]) => return self.set_name(connection, name),
             ("setinfo", [attribute, value]) => return self.set_info(connection, attribute, value),
@@ -41,47 +49,49 @@ impl Frontend<'_> {
                 let id = client.id();
                 client.set_argv_bytes(request_bytes(args));
                 let found = self.connections.iter().find(|client| client.id() == id);
-                let text = found.map_or_else(String::new, |client| describe(client, self, now));
-                self.clear_argv_bytes(connection);
-                self.reply(connection, |reply| reply.verbatim(*b"txt", text.as_bytes()));
+                let text = found.map_or_else(String::new, |client| describe(client, &self.inspector(), now));
+                self.connections.clear_argv_bytes(connection);
+                self.reply(connection).with(|reply| reply.verbatim(*b"txt", text.as_bytes()));
             }
             ("list", _) => {
                 client.set_argv_bytes(request_bytes(args));
                 let listed = self.list_clients(connection, args);
-                self.clear_argv_bytes(connection);
+                self.connections.clear_argv_bytes(connection);
                 return listed;
             }
             ("kill", _) => return self.kill_clients(connection, args),
             ("no-evict", [switch]) => {
                 client.set(ClientOption::NoEvict(on_off(switch)?));
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
             ("no-touch", [switch]) => {
                 client.set(ClientOption::NoTouch(on_off(switch)?));
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
             ("capa", capabilities) => {
                 if capabilities.iter().any(|capability| is(capability, "redirect")) {
                     client.set(ClientOption::CanRedirect);
                 }
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
             ("reply", [mode]) => return self.set_reply_mode(connection, mode),
             ("unblock", arguments) => return self.client_unblock(connection, arguments),
             ("pause", [millis, rest @ ..]) => return self.client_pause(connection, millis, rest),
             ("unpause", _) => {
-                self.end_pause();
-                return self.reply_ok(connection);
+                self.state.pause.end_pause(self.connections, self.env, self.raft);
+                return self.reply(connection).ok();
             }
-            ("tracking", [switch, rest @ ..]) => return self.set_tracking(connection, switch, rest),
-            ("caching", [choice]) => return self.set_caching(connection, choice),
+            ("tracking", [switch, rest @ ..]) => {
+                return self.invalidator().set_tracking(connection, switch, rest);
+            }
+            ("caching", [choice]) => return self.invalidator().set_caching(connection, choice),
             ("getredir", _) => {
                 let id = client.id();
-                let redirection = self.redirection(id);
-                self.reply(connection, |reply| reply.integer(redirection));
+                let redirection = self.state.tracking.redirection(self.env, self.raft, id);
+                self.reply(connection).with(|reply| reply.integer(redirection));
             }
-            ("trackinginfo", _) => self.tracking_info(connection),
-            ("help", _) => self.reply(connection, |reply| command::introspect::help(container(), reply)),
+            ("trackinginfo", _) => self.invalidator().tracking_info(connection),
+            ("help", _) => return self.reply(connection).help("client"),
             (name, _) => return Err(format!("ERR 'client|{name}' isn't answered by this release").into()),
         }
         Ok(())
@@ -104,14 +114,8 @@ impl Frontend<'_> {
         }
         check_name_length(value)?;
         client.set(option);
-        self.refuse_reconnection(connection);
-        self.reply_ok(connection)
-    }
-
-    fn clear_argv_bytes(&mut self, connection: ConnectionId) {
-        if let Some(client) = self.connections.get(connection) {
-            client.set_argv_bytes(0);
-        }
+        self.connections.refuse_reconnection(self.raft, connection);
+        self.reply(connection).ok()
     }
 
     fn client_pause(&mut self, connection: ConnectionId, millis: &[u8], rest: &[&[u8]]) -> CommandResult {
@@ -130,8 +134,8 @@ impl Frontend<'_> {
         let millis = parse_integer(millis).ok_or("ERR timeout is not an integer or out of range")?;
         let millis = u64::try_from(millis).map_err(|_| "ERR timeout is negative")?;
         // Capped at about a thousand years.
-        self.pause_clients(millis.min(1 << 45), all);
-        self.reply_ok(connection)
+        self.state.pause.pause_clients(self.env, self.raft, millis.min(1 << 45), all);
+        self.reply(connection).ok()
     }
 
     /// CLIENT UNBLOCK: unblocks a client as if it had timed out, or with an error.
@@ -144,9 +148,9 @@ impl Frontend<'_> {
             _ => return Err(syntax()),
         };
         let id = parse_integer(arguments[0]).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
-        let client = u64::try_from(id).ok().and_then(|id| self.local_id(id));
+        let client = u64::try_from(id).ok().and_then(|id| local_id(self.env, self.raft, id));
         let was_blocked = client.is_some_and(|client| self.unblock_client(client, error));
-        self.reply(connection, |reply| reply.integer(i64::from(was_blocked)));
+        self.reply(connection).with(|reply| reply.integer(i64::from(was_blocked)));
         Ok(())
     }
 
@@ -154,7 +158,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         if is(mode, "on") {
             client.set(ClientOption::Reply(ReplyMode::On));
-            return self.reply_ok(connection);
+            return self.reply(connection).ok();
         } else if is(mode, "off") {
             client.set(ClientOption::Reply(ReplyMode::Off));
         } else if !is(mode, "skip") {
@@ -164,8 +168,4 @@ impl Frontend<'_> {
         }
         Ok(())
     }
-}
-
-fn container() -> &'static Spec {
-    command::lookup(b"client").expect("CLIENT is in the table")
 }

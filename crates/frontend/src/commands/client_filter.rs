@@ -2,8 +2,9 @@
 
 use super::{is, lossy, syntax};
 use crate::connection::Client;
+use crate::connection::ids::local_id;
 use crate::connection::info::flags_of;
-use crate::frontend::Frontend;
+use crate::diagnostics::inspector::Inspector;
 use env::api::ClientId;
 use resp::number::parse_integer;
 use std::borrow::Cow;
@@ -59,10 +60,10 @@ impl ClientKind {
         }
     }
 
-    fn of(client: &Client, frontend: &Frontend<'_>) -> Self {
-        if frontend.state.sync.stream().has(client.id()) {
+    fn of(client: &Client, inspector: &Inspector<'_>) -> Self {
+        if inspector.state.sync.stream().has(client.id()) {
             Self::Replica
-        } else if frontend.state.subscriptions.is_subscribed(client.id()) {
+        } else if inspector.state.subscriptions.is_subscribed(client.id()) {
             Self::Pubsub
         } else {
             Self::Normal
@@ -78,7 +79,7 @@ fn at_least(arg: &[u8], min: u64, error: &str) -> Result<u64, Cow<'static, str>>
 
 impl<'a> ClientFilter<'a> {
     /// Parses a whole CLIENT LIST or CLIENT KILL.
-    pub(super) fn parse(args: &[&'a [u8]], frontend: &Frontend<'_>) -> Result<Self, Cow<'static, str>> {
+    pub(super) fn parse(args: &[&'a [u8]], inspector: &Inspector<'_>) -> Result<Self, Cow<'static, str>> {
         let (is_kill, mut rest) = (is(args[1], "kill"), &args[2..]);
         if let (true, [address]) = (is_kill, rest) {
             return Ok(Self { conditions: vec![(Condition::Address(address), true)], skips_caller: false });
@@ -97,13 +98,17 @@ impl<'a> ClientFilter<'a> {
                         if is_kill { "client-id should be greater than 0" } else { "Invalid client ID" };
                     let ids: Vec<u64> =
                         values.iter().map(|id| at_least(id, 1, error)).collect::<Result<_, _>>()?;
-                    Condition::Ids(ids.into_iter().filter_map(|id| frontend.local_id(id)).collect())
+                    Condition::Ids(
+                        ids.into_iter()
+                            .filter_map(|id| local_id(inspector.env, inspector.raft, id))
+                            .collect(),
+                    )
                 }
                 b"skipme" if is_wanted && (is(value, "yes") || is(value, "no")) => {
                     filter.skips_caller = is(value, "yes");
                     continue;
                 }
-                b"user" if frontend.state.users.get(value).is_none() => {
+                b"user" if inspector.state.users.get(value).is_none() => {
                     return Err(format!("ERR No such user '{}'", lossy(value)).into());
                 }
                 b"user" => Condition::User(value),
@@ -127,33 +132,37 @@ impl<'a> ClientFilter<'a> {
     }
 
     /// This node's connections that match the filter. `caller` is the asking client, if it is on this node.
-    pub(super) fn select<'f>(&self, frontend: &'f Frontend<'_>, caller: Option<ClientId>) -> Vec<&'f Client> {
+    pub(super) fn select<'f>(
+        &self,
+        inspector: &'f Inspector<'_>,
+        caller: Option<ClientId>,
+    ) -> Vec<&'f Client> {
         let matches = |client: &&Client| {
             !(self.skips_caller && caller == Some(client.id()))
                 && self
                     .conditions
                     .iter()
-                    .all(|(condition, is_wanted)| condition.holds(client, frontend) == *is_wanted)
+                    .all(|(condition, is_wanted)| condition.holds(client, inspector) == *is_wanted)
         };
-        frontend.connections.iter().filter(matches).collect()
+        inspector.connections.iter().filter(matches).collect()
     }
 }
 
 impl Condition<'_> {
-    fn holds(&self, client: &Client, frontend: &Frontend<'_>) -> bool {
-        let seconds_since = |time| frontend.env.now().since(time).as_secs();
+    fn holds(&self, client: &Client, inspector: &Inspector<'_>) -> bool {
+        let seconds_since = |time| inspector.env.now().since(time).as_secs();
         match *self {
             Self::Ids(ref ids) => ids.contains(&client.id()),
-            Self::Kind(kind) => kind == ClientKind::of(client, frontend),
+            Self::Kind(kind) => kind == ClientKind::of(client, inspector),
             Self::Address(address) => address == client.address().as_bytes(),
-            Self::LocalAddress(address) => address == frontend.env.config().addresses.client.as_bytes(),
+            Self::LocalAddress(address) => address == inspector.env.config().addresses.client.as_bytes(),
             Self::Ip(ip) => ip == status::format::split_address(client.address()).0.as_bytes(),
             Self::User(name) => name == &client.user().name()[..],
             Self::Name(name) => name == client.name(),
             Self::LibraryName(name) => name == client.library().0,
             Self::LibraryVersion(version) => version == client.library().1,
             Self::Flags(wanted) => {
-                let flags = flags_of(client, frontend);
+                let flags = flags_of(client, inspector);
                 wanted.iter().all(|flag| flags.as_bytes().contains(flag))
             }
             Self::Capabilities(wanted) => {

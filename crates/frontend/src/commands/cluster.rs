@@ -3,6 +3,7 @@
 
 use super::CommandResult;
 use crate::connection::Client;
+use crate::databases::needs_quorum;
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
 use command::{Spec, id};
@@ -25,22 +26,26 @@ impl Frontend<'_> {
             return Err("ERR This instance has cluster support disabled".into());
         }
         if spec.id == id::CLUSTER_SLOT_STATS {
-            return self.scatter_slot_stats(connection, spec, args);
+            return self.scatterer().scatter_slot_stats(connection, spec, args);
         }
         // A cut-off node would list the leaderless slots as its own until its outage is certain.
         let lacks_leader = |shard: &base::GroupId| self.raft.leader_of(self.env, *shard).is_none();
         let is_cut_off = self.raft.is_cut_off(self.env)
             && self.raft.view().shards.iter().any(lacks_leader)
-            && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
+            && self.connections.at(connection).is_some_and(|client| needs_quorum(self.raft, client));
         let command = ClusterCommand::parse(&args[1..])?;
         match command {
             // That slot map would keep cluster clients on this node. After an error, they ask another node.
             ClusterCommand::Slots | ClusterCommand::Shards | ClusterCommand::Nodes if is_cut_off => {
                 return Err("CLUSTERDOWN this node reaches no majority of its cluster; ask another".into());
             }
-            ClusterCommand::CountKeysInSlot(of) => self.scatter_slot(connection, of, None),
+            ClusterCommand::CountKeysInSlot(of) => self.scatterer().scatter_slot(connection, of, None),
             ClusterCommand::GetKeysInSlot { slot: of, count } => {
-                self.scatter_slot(connection, of, Some(usize::try_from(count).unwrap_or(usize::MAX)));
+                self.scatterer().scatter_slot(
+                    connection,
+                    of,
+                    Some(usize::try_from(count).unwrap_or(usize::MAX)),
+                );
             }
             command => {
                 let status = self.inspector().status(self.env.now());
@@ -48,7 +53,7 @@ impl Frontend<'_> {
                 let map = ClusterMap::new(&status, client.address(), !client.needs_masters_only());
                 let mut bytes = Vec::new();
                 command.write_reply(&map, &mut Writer::new(&mut bytes, client.protocol()));
-                self.reply(connection, |reply| reply.raw(&bytes));
+                self.reply(connection).with(|reply| reply.raw(&bytes));
             }
         }
         Ok(())

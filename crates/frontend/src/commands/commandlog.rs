@@ -1,8 +1,8 @@
 //! The COMMANDLOG and SLOWLOG commands. They cover this node only.
 
 use super::CommandResult;
+use crate::diagnostics::Diagnostics;
 use crate::diagnostics::traffic::{LogEntry, SizeLog};
-use crate::frontend::Frontend;
 use command::Spec;
 use env::request::ConnectionId;
 use resp::number::parse_integer;
@@ -17,7 +17,7 @@ enum Log {
     LargeReplies,
 }
 
-impl Frontend<'_> {
+impl Diagnostics<'_> {
     pub(super) fn slowlog_command(
         &mut self,
         connection: ConnectionId,
@@ -25,7 +25,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> CommandResult {
         match args[2..] {
-            _ if spec.short_name() == "help" => self.reply_help(connection, "slowlog"),
+            _ if spec.short_name() == "help" => self.reply(connection).help("slowlog"),
             [] => self.log_command(connection, spec, Log::Slow, SLOWLOG_GET_DEFAULT),
             [count] => self.log_command(connection, spec, Log::Slow, count),
             _ => Err(command::Error::Arity(spec.name).text().into_owned().into()),
@@ -39,7 +39,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> CommandResult {
         let log = match args[args.len() - 1].to_ascii_lowercase().as_slice() {
-            _ if spec.short_name() == "help" => return self.reply_help(connection, "commandlog"),
+            _ if spec.short_name() == "help" => return self.reply(connection).help("commandlog"),
             b"slow" => Log::Slow,
             b"large-request" => Log::LargeRequests,
             b"large-reply" => Log::LargeReplies,
@@ -63,16 +63,16 @@ impl Frontend<'_> {
         match spec.short_name() {
             "len" => {
                 let length = self.size_log(log).map(|log| log.entries.iter().len());
-                let length = length.unwrap_or_else(|| self.state.slow_log.len());
-                self.reply(connection, |reply| reply.count(length as u64));
+                let length = length.unwrap_or_else(|| self.slow_log.len());
+                self.reply(connection).with(|reply| reply.count(length as u64));
                 Ok(())
             }
             "reset" => {
                 match self.size_log(log) {
                     Some(log) => log.entries.clear(),
-                    None => self.state.slow_log.clear(),
+                    None => self.slow_log.clear(),
                 }
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
             _ => {
                 let count = parse_integer(count).filter(|count| *count >= -1);
@@ -94,7 +94,7 @@ impl Frontend<'_> {
     fn reply_entries(&mut self, connection: ConnectionId, log: Log, count: usize) {
         let entries: Vec<LogEntry> = match self.size_log(log) {
             Some(log) => log.entries.iter().take(count).cloned().collect(),
-            None => (self.state.slow_log.iter().take(count).cloned())
+            None => (self.slow_log.iter().take(count).cloned())
                 .map(|(id, trace)| LogEntry {
                     id,
                     at_s: trace.at_s,
@@ -105,7 +105,7 @@ impl Frontend<'_> {
                 })
                 .collect(),
         };
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.array(entries.len());
             for entry in &entries {
                 reply.array(6);

@@ -1,6 +1,7 @@
 //! The CONFIG command. Its parameters are in `crate::config`.
 
 use super::CommandResult;
+use crate::config::replication::check_replication;
 use crate::config::{ConfigChange, ConfigCommand, write_get_reply};
 use crate::frontend::Frontend;
 use catalog::command::{CatalogCommand, Setting};
@@ -23,31 +24,31 @@ impl Frontend<'_> {
                     meta,
                     &mut Writer::new(&mut bytes, client.protocol()),
                 );
-                self.reply(connection, |reply| reply.raw(&bytes));
+                self.reply(connection).with(|reply| reply.raw(&bytes));
             }
             ConfigCommand::Set(changes) => {
                 let settings: Vec<Setting> =
                     changes.iter().filter_map(ConfigChange::cluster_setting).collect();
                 if settings.is_empty() {
                     self.apply_node_config(&changes);
-                    return self.reply_ok(connection);
+                    return self.reply(connection).ok();
                 }
-                let places = self.check_replication(&settings)?;
+                let places = check_replication(self.env, self.raft, &settings)?;
                 // All or nothing: `finish_config_set` applies the node-local settings once the cluster-wide
                 // ones are committed.
                 let change = CatalogCommand::SetAll { settings };
                 if places {
-                    return self.change_placement(
+                    return self.placer().change_placement(
                         connection,
                         args,
                         change,
                         changes.contains(&ConfigChange::Overcommit),
                     );
                 }
-                self.change_catalog(connection, args, &change);
+                self.changer().change_catalog(connection, args, &change);
             }
             ConfigCommand::ResetStat => {
-                self.save_counters_for_history();
+                self.state.history.save_counters(self.connections, self.env);
                 *self.env.counters_mut() =
                     Counters { clients: self.env.counters().clients, ..Counters::default() };
                 self.connections.errors_mut().clear();
@@ -55,9 +56,9 @@ impl Frontend<'_> {
                 self.state.rates = Default::default();
                 self.state.acl_log.reset_counts();
                 self.connections.stats_mut().clear_calls();
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
-            ConfigCommand::Help => self.reply(connection, help),
+            ConfigCommand::Help => self.reply(connection).with(help),
         }
         Ok(())
     }

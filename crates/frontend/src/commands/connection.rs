@@ -2,6 +2,8 @@
 
 use super::{CommandResult, is, lossy, syntax};
 use crate::connection::ClientOption;
+use crate::connection::ids::public_id;
+use crate::databases::{check_database, database_index_of};
 use crate::frontend::Frontend;
 use crate::swap::selection::Selection;
 use catalog::acl::DEFAULT;
@@ -95,17 +97,17 @@ impl Frontend<'_> {
         match (spec.name, args) {
             ("ping", [_]) => self.ping(connection, None),
             ("ping", [_, text]) => self.ping(connection, Some(text)),
-            ("echo", [_, text]) => self.reply(connection, |reply| reply.bulk(text)),
+            ("echo", [_, text]) => self.reply(connection).with(|reply| reply.bulk(text)),
             ("select", [_, index]) => return self.select(connection, index),
             ("auth", _) => return self.auth(connection, args),
             ("hello", _) => return self.hello(connection, args[0], &args[1..]),
             ("quit", _) => {
-                self.reply(connection, |reply| reply.ok());
-                self.close_after_reply(connection);
+                self.reply(connection).with(|reply| reply.ok());
+                self.invalidator().close_after_reply(connection);
             }
             ("reset", _) => self.reset(connection),
             // Every node serves every key, so there is no mode to switch.
-            ("readonly" | "readwrite" | "asking", _) => return self.reply_ok(connection),
+            ("readonly" | "readwrite" | "asking", _) => return self.reply(connection).ok(),
             ("ping", _) => return Err(Error::Arity("ping").text().into_owned().into()),
             (name, _) => return Err(format!("ERR '{name}' isn't answered by this release").into()),
         }
@@ -113,15 +115,15 @@ impl Frontend<'_> {
     }
 
     fn select(&mut self, connection: ConnectionId, arg: &[u8]) -> CommandResult {
-        let index = match self.database_index_of(arg) {
+        let index = match database_index_of(self.raft, arg) {
             Some(index) => index,
             None => command::args::database_index(arg).map_err(|error| error.text().into_owned())?,
         };
-        self.check_database(index)?;
+        check_database(self.raft, index)?;
         if let Some(client) = self.connections.get(connection) {
             client.selection = Selection::new(index);
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 
     fn auth(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
@@ -133,11 +135,11 @@ impl Frontend<'_> {
             }
             [command, password] => {
                 self.authenticate(connection, command, DEFAULT, password)?;
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
             [command, user, password] => {
                 self.authenticate(connection, command, user, password)?;
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
             _ => Err(syntax()),
         }
@@ -184,7 +186,7 @@ impl Frontend<'_> {
             if is_sentinel { "sentinel" } else { redis_mode(self.raft.view().failover.emulation) };
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database();
-        let id = self.public_id(id);
+        let id = public_id(self.env, self.raft, id);
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
         let zone = self
             .env
@@ -192,7 +194,7 @@ impl Frontend<'_> {
             .zone
             .clone()
             .or_else(|| self.raft.catalog()?.zone_of(self.env.me()).map(String::from));
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.map(7 + usize::from(mode.is_some()) + usize::from(zone.is_some()));
             for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
                 reply.text(field);
@@ -224,15 +226,15 @@ impl Frontend<'_> {
 
     /// RESET: restores the connection's initial state.
     fn reset(&mut self, connection: ConnectionId) {
-        let (user, open) = (self.state.users.default().clone(), self.is_passwordless());
+        let (user, open) = (self.state.users.default().clone(), self.state.users.is_passwordless());
         let Some(client) = self.connections.get(connection) else { return };
         client.reset();
         client.set_user(user, open);
         let id = client.id();
         self.state.subscriptions.forget(id);
-        self.disable_tracking(id);
-        self.end_monitoring(id);
-        self.reply(connection, |reply| reply.simple("RESET"));
+        self.invalidator().disable_tracking(id);
+        self.monitoring().end_monitoring(id);
+        self.reply(connection).with(|reply| reply.simple("RESET"));
     }
 
     pub(super) fn set_name(&mut self, connection: ConnectionId, name: &[u8]) -> CommandResult {
@@ -243,6 +245,6 @@ impl Frontend<'_> {
         if let Some(client) = self.connections.get(connection) {
             client.set(ClientOption::Name(name));
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 }

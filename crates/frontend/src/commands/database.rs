@@ -3,7 +3,8 @@
 
 use super::{CommandResult, is, lossy, syntax};
 use crate::catalog_change::not_empty_error;
-use crate::catalog_sync::index_in;
+use crate::databases::find_database;
+use crate::diagnostics::inspector::Inspector;
 use crate::diagnostics::key_counts::ShardKeys;
 use crate::frontend::Frontend;
 use base::database::Database;
@@ -15,10 +16,42 @@ use catalog::settings::durability::appendfsync;
 use catalog::settings::parse;
 use catalog::state::databases::{DatabaseRecord, Holder, Mode, OptionChange, is_consistent};
 use command::Spec;
+use env::Env;
 use env::request::ConnectionId;
 use resp::Writer;
 use status::info::lag;
 use status::model::{AvailableStatus, DatabaseStatus};
+
+impl Inspector<'_> {
+    /// Writes the reply to DATABASE LIST.
+    pub(crate) fn list_databases(&self, counts: Option<&[ShardKeys]>, reply: &mut Writer<'_>) {
+        let databases = self.counted_databases(false, counts);
+        reply.array(databases.len());
+        for database in &databases {
+            describe(reply, database, &[], None);
+        }
+    }
+
+    /// Writes the reply to DATABASE INFO.
+    pub(crate) fn describe_database(
+        &self,
+        arg: &[u8],
+        counts: Option<&[ShardKeys]>,
+        reply: &mut Writer<'_>,
+    ) -> CommandResult {
+        let (index, _) = find_database(self.raft, arg)?;
+        let meta = self.raft.catalog().ok_or_else(super::scripting::no_catalog)?;
+        let waits_for =
+            meta.databases().get(&index).map(|record| unacknowledged(meta, record)).unwrap_or_default();
+        let databases = self.counted_databases(true, counts);
+        let Some(database) = databases.into_iter().find(|database| database.index == index.0) else {
+            return Err("ERR the database has just been dropped".into());
+        };
+        let available = self.available.available_status(self.env, self.raft, self.env.now());
+        describe(reply, &database, &waits_for, available.as_ref());
+        Ok(())
+    }
+}
 
 impl Frontend<'_> {
     pub(super) fn database_command(
@@ -30,34 +63,34 @@ impl Frontend<'_> {
         match (spec.short_name(), &args[2..]) {
             ("create", [name, options @ ..]) => self.create_database(connection, name, options, args),
             ("list", []) | ("info", [_]) if self.gather_key_counts(connection, args) => Ok(()),
-            ("list", []) => self.reply_with(connection, |this, reply| {
-                this.list_databases(None, reply);
+            ("list", []) => self.reply_with(connection, |inspector, reply| {
+                inspector.list_databases(None, reply);
                 Ok(())
             }),
             ("info", [name]) => {
-                self.reply_with(connection, |this, reply| this.describe_database(name, None, reply))
+                self.reply_with(connection, |inspector, reply| inspector.describe_database(name, None, reply))
             }
             ("drop", [name]) => self.drop_database(connection, name, false, args),
             ("drop", [name, option]) if is(option, "force") => {
                 self.drop_database(connection, name, true, args)
             }
             ("mode", [name, mode]) => {
-                let ((index, id), mode) = (self.find_database(name)?, self.parse_mode(mode)?);
+                let ((index, id), mode) = (find_database(self.raft, name)?, parse_mode(self.env, mode)?);
                 let present = self.raft.catalog().and_then(|meta| meta.databases().get(&index));
                 let replaced = present.is_some_and(|present| !present.has_mode(mode)).then_some((index, id));
                 self.change_databases(connection, args, replaced, CatalogCommand::ChangeMode { id, mode })
             }
             ("set", [name, options @ ..]) => {
-                let (_, id) = self.find_database(name)?;
+                let (_, id) = find_database(self.raft, name)?;
                 let changes = options.chunks(2).map(parse_option).collect::<Result<_, _>>()?;
-                self.change_catalog(connection, args, &CatalogCommand::SetDatabaseOptions { id, changes });
+                self.changer().change_catalog(
+                    connection,
+                    args,
+                    &CatalogCommand::SetDatabaseOptions { id, changes },
+                );
                 Ok(())
             }
-            ("help", _) => {
-                let container = command::lookup(b"database").expect("DATABASE is in the table");
-                self.reply(connection, |reply| command::introspect::help(container, reply));
-                Ok(())
-            }
+            ("help", _) => self.reply(connection).help("database"),
             _ => Err(syntax()),
         }
     }
@@ -73,7 +106,7 @@ impl Frontend<'_> {
         while !options.is_empty() {
             options = match options {
                 [option, value, rest @ ..] if is(option, "mode") && mode.is_none() => {
-                    mode = Some(self.parse_mode(value)?);
+                    mode = Some(parse_mode(self.env, value)?);
                     rest
                 }
                 [option, value, rest @ ..] if is(option, "index") && index.is_none() => {
@@ -109,7 +142,7 @@ impl Frontend<'_> {
         force: bool,
         args: &[&[u8]],
     ) -> CommandResult {
-        let (index, id) = self.find_database(name)?;
+        let (index, id) = find_database(self.raft, name)?;
         let replaced = (!force).then_some((index, id));
         self.change_databases(connection, args, replaced, CatalogCommand::DropDatabase { id, force })
     }
@@ -126,12 +159,12 @@ impl Frontend<'_> {
         change: CatalogCommand,
     ) -> CommandResult {
         let Some((index, id)) = replaced.filter(|(index, id)| self.raft.database(*index) == Some(*id)) else {
-            self.change_catalog(connection, args, &change);
+            self.changer().change_catalog(connection, args, &change);
             return Ok(());
         };
         if is_consistent(id) {
-            if let Some(ticket) = self.await_catalog_change(connection, args) {
-                self.change_if_empty(ticket, (index, id), change);
+            if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+                self.scatterer().change_if_empty(ticket, (index, id), change);
             }
             return Ok(());
         }
@@ -139,66 +172,27 @@ impl Frontend<'_> {
         if self.raft.read_database(local, id, |database| database.len() > 0) == Some(true) {
             return Err(not_empty_error(index).into());
         }
-        self.change_catalog(connection, args, &change);
+        self.changer().change_catalog(connection, args, &change);
         Ok(())
-    }
-
-    fn parse_mode(&self, arg: &[u8]) -> Result<Mode, String> {
-        Mode::parse(arg, self.env.me()).ok_or_else(|| {
-            format!("ERR '{}' is no mode: there are consistent, available and local", lossy(arg))
-        })
-    }
-
-    /// Finds a database by index or name.
-    fn find_database(&self, arg: &[u8]) -> Result<(DatabaseIndex, DatabaseId), String> {
-        let found = self.raft.catalog().and_then(|meta| {
-            let index = index_in(meta, arg)?;
-            Some((index, meta.databases().get(&index)?.id))
-        });
-        found.ok_or_else(|| format!("ERR there is no database '{}': DATABASE LIST shows all", lossy(arg)))
     }
 
     /// Sends the reply that `write` builds from this node's state. If `write` fails, nothing is sent.
     fn reply_with(
         &mut self,
         connection: ConnectionId,
-        write: impl FnOnce(&Self, &mut Writer<'_>) -> CommandResult,
+        write: impl FnOnce(&Inspector<'_>, &mut Writer<'_>) -> CommandResult,
     ) -> CommandResult {
         let Some(client) = self.connections.at(connection) else { return Ok(()) };
         let mut reply = Vec::new();
-        write(self, &mut Writer::new(&mut reply, client.protocol()))?;
+        write(&self.inspector(), &mut Writer::new(&mut reply, client.protocol()))?;
         self.connections.reply_now(connection, |out| out.extend_from_slice(&reply));
         Ok(())
     }
+}
 
-    /// Writes the reply to DATABASE LIST.
-    pub(crate) fn list_databases(&self, counts: Option<&[ShardKeys]>, reply: &mut Writer<'_>) {
-        let databases = self.counted_databases(false, counts);
-        reply.array(databases.len());
-        for database in &databases {
-            describe(reply, database, &[], None);
-        }
-    }
-
-    /// Writes the reply to DATABASE INFO.
-    pub(crate) fn describe_database(
-        &self,
-        arg: &[u8],
-        counts: Option<&[ShardKeys]>,
-        reply: &mut Writer<'_>,
-    ) -> CommandResult {
-        let (index, _) = self.find_database(arg)?;
-        let meta = self.raft.catalog().ok_or_else(super::scripting::no_catalog)?;
-        let waits_for =
-            meta.databases().get(&index).map(|record| unacknowledged(meta, record)).unwrap_or_default();
-        let databases = self.counted_databases(true, counts);
-        let Some(database) = databases.into_iter().find(|database| database.index == index.0) else {
-            return Err("ERR the database has just been dropped".into());
-        };
-        let available = self.available.available_status(self.env, self.raft, self.env.now());
-        describe(reply, &database, &waits_for, available.as_ref());
-        Ok(())
-    }
+fn parse_mode(env: &Env, arg: &[u8]) -> Result<Mode, String> {
+    Mode::parse(arg, env.me())
+        .ok_or_else(|| format!("ERR '{}' is no mode: there are consistent, available and local", lossy(arg)))
 }
 
 /// Parses an option of DATABASE SET with its value.

@@ -49,7 +49,11 @@ impl Frontend<'_> {
                 let seconds = seconds.filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds));
                 let seconds =
                     seconds.ok_or("ERR the time to sleep must be a number of seconds from 0 to 3600")?;
-                self.begin_sleep(connection, args, Duration::from_nanos((seconds * 1e9) as u64));
+                self.diagnostics().begin_sleep(
+                    connection,
+                    args,
+                    Duration::from_nanos((seconds * 1e9) as u64),
+                );
             }
             (b"isolate", [switch]) => {
                 let on = match *switch {
@@ -71,7 +75,7 @@ impl Frontend<'_> {
                         },
                     );
                 }
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
             (b"drop", [node, switch]) => return self.debug_drop(connection, node, switch),
             (b"drop", _) => return Err(DROP_USAGE.into()),
@@ -80,20 +84,20 @@ impl Frontend<'_> {
             (b"set-active-expire", [switch]) => {
                 let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
                 self.raft.set_active_expire(active);
-                return self.reply_ok(connection);
+                return self.reply(connection).ok();
             }
             (b"stringmatch-len", [length, pattern]) => {
                 let length = parse_integer(length).and_then(|length| usize::try_from(length).ok());
                 let length = length.filter(|length| *length <= 1 << 20);
                 let length = length.ok_or("ERR value is not an integer or out of range")?;
                 let matches = command::glob::matches(pattern, &vec![b'a'; length]);
-                self.reply(connection, |reply| reply.integer(i64::from(matches)));
+                self.reply(connection).with(|reply| reply.integer(i64::from(matches)));
             }
             // For testing how a client library handles errors.
             (b"error", [text]) => {
                 return Err(String::from_utf8_lossy(text).replace(['\r', '\n'], " ").into());
             }
-            (b"help", []) => self.reply(connection, |reply| {
+            (b"help", []) => self.reply(connection).with(|reply| {
                 reply.array(HELP.len());
                 HELP.iter().for_each(|line| reply.simple(line));
             }),
@@ -120,7 +124,7 @@ impl Frontend<'_> {
             self.env
                 .log(Level::Warn, format!("DEBUG DELAY: this node now adds {millis} ms to its round trips"));
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 
     fn debug_drop(&mut self, connection: ConnectionId, node: &[u8], switch: &[u8]) -> CommandResult {
@@ -142,6 +146,6 @@ impl Frontend<'_> {
         if let Some(text) = text {
             self.env.log(Level::Warn, text);
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::CommandResult;
 use crate::connection::ReplyMode;
+use crate::diagnostics::Diagnostics;
 use crate::frontend::Frontend;
 use command::spec::Group;
 use command::{Spec, id};
@@ -19,12 +20,30 @@ fn is_traceable(spec: &Spec) -> bool {
         )
 }
 
+impl Diagnostics<'_> {
+    /// Replies with the traces of the slow log's commands, newest first.
+    fn reply_slow_traces(&mut self, connection: ConnectionId) {
+        let me = self.env.me();
+        let all: Vec<(String, Vec<String>)> =
+            self.slow_log.iter().map(|(_, trace)| (trace.title(), Trace::lines(&trace.events, me))).collect();
+        self.reply(connection).with(|reply| {
+            reply.array(all.len());
+            for (title, lines) in &all {
+                reply.array(2);
+                reply.simple(title);
+                reply.array(lines.len());
+                lines.iter().for_each(|line| reply.simple(line));
+            }
+        });
+    }
+}
+
 impl Frontend<'_> {
     /// Executes a command and replies with a pair: its reply, and its trace events as lines. Without a
     /// command, replies with the traces of the slow log.
     pub(super) fn debug_journey(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         if args.is_empty() {
-            self.reply_slow_traces(connection);
+            self.diagnostics().reply_slow_traces(connection);
             return Ok(());
         }
         let spec = command::resolve(args).map_err(|error| error.text().into_owned())?;
@@ -50,32 +69,12 @@ impl Frontend<'_> {
         self.env.tracer_mut().record(arrived, name, None, Kind::Arrived, 0);
         // No push may come between the two elements of the reply.
         self.connections.hold_pushes(connection);
-        self.reply(connection, |reply| reply.array(2));
+        self.reply(connection).with(|reply| reply.array(2));
         self.dispatch_command(connection, args, false);
         if let Some(client) = self.connections.get(connection).filter(|client| client.pending() > 0) {
             client.suspend();
         }
-        self.finish_traces();
+        self.diagnostics().finish_traces();
         Ok(())
-    }
-
-    /// Replies with the traces of the slow log's commands, newest first.
-    fn reply_slow_traces(&mut self, connection: ConnectionId) {
-        let me = self.env.me();
-        let all: Vec<(String, Vec<String>)> = self
-            .state
-            .slow_log
-            .iter()
-            .map(|(_, trace)| (trace.title(), Trace::lines(&trace.events, me)))
-            .collect();
-        self.reply(connection, |reply| {
-            reply.array(all.len());
-            for (title, lines) in &all {
-                reply.array(2);
-                reply.simple(title);
-                reply.array(lines.len());
-                lines.iter().for_each(|line| reply.simple(line));
-            }
-        });
     }
 }

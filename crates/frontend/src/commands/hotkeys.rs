@@ -1,11 +1,12 @@
 //! The HOTKEYS command. It covers this node's clients only.
 
 use super::{CommandResult, is, syntax};
+use crate::diagnostics::Diagnostics;
 use crate::diagnostics::hot_keys::{BYTES, HotKeys, Moment, Options, TIME};
-use crate::frontend::Frontend;
 use base::{Duration, Slot};
 use command::Spec;
 use command::scatter::slot_stats;
+use env::Env;
 use env::request::ConnectionId;
 use resp::Writer;
 use resp::number::parse_integer;
@@ -51,7 +52,7 @@ fn parse_options(mut rest: &[&[u8]]) -> Result<Options, Cow<'static, str>> {
     }
 }
 
-impl Frontend<'_> {
+impl Diagnostics<'_> {
     pub(super) fn hotkeys_command(
         &mut self,
         connection: ConnectionId,
@@ -64,7 +65,7 @@ impl Frontend<'_> {
             ("start", true) => return Err("ERR hotkey tracking session already in progress".into()),
             ("start", false) => {
                 let session =
-                    HotKeys::new(parse_options(&args[2..])?, self.moment(), self.env.rng().next_u64());
+                    HotKeys::new(parse_options(&args[2..])?, moment(self.env), self.env.rng().next_u64());
                 self.connections.traffic().hot_keys = Some(Box::new(session));
             }
             ("stop", true) => self.stop_hot_keys(),
@@ -72,10 +73,10 @@ impl Frontend<'_> {
                 return Err("ERR hotkey tracking session in progress, stop tracking first".into());
             }
             ("reset", false) => self.connections.traffic().hot_keys = None,
-            ("help", _) => return self.reply_help(connection, "hotkeys"),
+            ("help", _) => return self.reply(connection).help("hotkeys"),
             (name, _) => {
-                let (session, now) = (self.connections.traffic().hot_keys.take(), self.moment());
-                self.reply(connection, |reply| match session.as_ref().filter(|_| name == "get") {
+                let (session, now) = (self.connections.traffic().hot_keys.take(), moment(self.env));
+                self.reply(connection).with(|reply| match session.as_ref().filter(|_| name == "get") {
                     Some(session) => write_session(session, now, reply),
                     None => reply.null(),
                 });
@@ -83,7 +84,7 @@ impl Frontend<'_> {
                 return Ok(());
             }
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 
     /// Stops the HOTKEYS session if its duration has passed.
@@ -95,14 +96,14 @@ impl Frontend<'_> {
     }
 
     fn stop_hot_keys(&mut self) {
-        let end = Some(self.moment());
+        let end = Some(moment(self.env));
         self.connections.traffic().hot_keys.iter_mut().for_each(|session| session.end = end);
     }
+}
 
-    fn moment(&self) -> Moment {
-        let (time, wall) = (self.env.now(), self.env.wall());
-        Moment { time, wall, cpu_us: self.inspector().status(time).system.cpu_us }
-    }
+fn moment(env: &Env) -> Moment {
+    let (time, wall) = (env.now(), env.wall());
+    Moment { time, wall, cpu_us: env.system_stats().cpu_us }
 }
 
 /// The numeric fields of HOTKEYS GET that follow `selected-slots`. Which fields appear follows Redis.

@@ -1,8 +1,8 @@
 //! The LATENCY command. It covers this node only.
 
 use super::{CommandResult, lossy};
+use crate::diagnostics::Diagnostics;
 use crate::diagnostics::command_stats::Spikes;
-use crate::frontend::Frontend;
 use base::Duration;
 use command::{CommandId, Spec, id};
 use env::request::ConnectionId;
@@ -11,7 +11,7 @@ use std::fmt::Write;
 /// The bar heights of LATENCY GRAPH, lowest first.
 const BARS: [char; 4] = ['_', 'o', 'O', '#'];
 
-impl Frontend<'_> {
+impl Diagnostics<'_> {
     pub(super) fn latency_command(
         &mut self,
         connection: ConnectionId,
@@ -24,7 +24,7 @@ impl Frontend<'_> {
                     spikes.samples.back().map(|(at_s, ms)| (*name, [*at_s, *ms, spikes.max_ms]))
                 });
                 let latest: Vec<(&str, [u64; 3])> = latest.collect();
-                self.reply(connection, |reply| {
+                self.reply(connection).with(|reply| {
                     reply.array(latest.len());
                     for (name, numbers) in latest {
                         reply.array(4);
@@ -36,7 +36,7 @@ impl Frontend<'_> {
             ("history", [event]) => {
                 let samples =
                     self.spikes_of(event).map(|(_, spikes)| spikes.samples.clone()).unwrap_or_default();
-                self.reply(connection, |reply| {
+                self.reply(connection).with(|reply| {
                     reply.array(samples.len());
                     for (at_s, ms) in samples {
                         reply.array(2);
@@ -47,21 +47,21 @@ impl Frontend<'_> {
             }
             ("reset", events) => {
                 let count = self.connections.stats_mut().clear_spikes(events);
-                self.reply(connection, |reply| reply.count(count as u64));
+                self.reply(connection).with(|reply| reply.count(count as u64));
             }
             ("graph", [event]) => {
                 let now_s = self.env.wall().0 / 1000;
                 let graph = self.spikes_of(event).map(|(name, spikes)| graph(name, spikes, now_s));
                 let graph =
                     graph.ok_or_else(|| format!("ERR No samples available for event '{}'", lossy(event)))?;
-                self.reply(connection, |reply| reply.verbatim(*b"txt", graph.as_bytes()));
+                self.reply(connection).with(|reply| reply.verbatim(*b"txt", graph.as_bytes()));
             }
             ("doctor", _) => {
                 let advice = self.latency_advice();
-                self.reply(connection, |reply| reply.verbatim(*b"txt", advice.as_bytes()));
+                self.reply(connection).with(|reply| reply.verbatim(*b"txt", advice.as_bytes()));
             }
             ("histogram", names) => self.histograms(connection, names),
-            ("help", _) => return self.reply_help(connection, "latency"),
+            ("help", _) => return self.reply(connection).help("latency"),
             _ => return Err(command::Error::Arity(spec.name).text().into_owned().into()),
         }
         Ok(())
@@ -89,7 +89,7 @@ impl Frontend<'_> {
             .filter(|(spec, _)| names.is_empty() || wanted.contains(&spec.id))
             .map(|(spec, calls)| (spec.name, calls.calls(), calls.histogram()))
             .collect();
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.map(found.len());
             for (name, calls, histogram) in found {
                 reply.text(name);

@@ -2,55 +2,34 @@
 
 use super::CommandResult;
 use crate::broadcast::message_of;
-use crate::connection::{ClientOption, ReplyMode};
+use crate::connection::reply::Reply;
+use crate::connection::{ClientOption, Connections, ReplyMode};
 use crate::frontend::Frontend;
+use crate::pubsub::Subscriptions;
 use bytes::Bytes;
 use command::{Spec, id};
+use env::Env;
 use env::request::ConnectionId;
 use env::wire::broadcast::{BroadcastRequest, Kind};
+use multiraft::MultiRaft;
 use resp::Protocol;
 
-impl Frontend<'_> {
-    pub(super) fn pubsub_command(
-        &mut self,
-        connection: ConnectionId,
-        spec: &'static Spec,
-        args: &[&[u8]],
-    ) -> CommandResult {
-        match subscription_action(spec) {
-            Some((kind, true)) => self.subscribe(connection, spec, kind, &args[1..]),
-            Some((kind, false)) => self.unsubscribe(connection, spec, kind, &args[1..]),
-            None if spec.is_publish() => self.broadcast(connection, message_of(spec, args)),
-            None => return self.pubsub_introspect(connection, spec, &args[1..]),
-        }
-        Ok(())
-    }
+/// A handle that changes a client's subscriptions, and confirms each change.
+#[derive(Debug)]
+pub(crate) struct SubscribeCommands<'a> {
+    pub(crate) subscriptions: &'a mut Subscriptions,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
 
-    fn pubsub_introspect(
-        &mut self,
-        connection: ConnectionId,
-        spec: &'static Spec,
-        args: &[&[u8]],
-    ) -> CommandResult {
-        if spec.short_name() == "help" {
-            let container = command::lookup(b"pubsub").expect("PUBSUB is in the table");
-            self.reply(connection, |reply| command::introspect::help(container, reply));
-            return Ok(());
-        }
-        let request = introspection_request(spec, &args[1..]);
-        self.broadcast(
-            connection,
-            request.ok_or_else(|| command::Error::Arity(spec.name).text().into_owned())?,
-        );
-        Ok(())
-    }
-
+impl SubscribeCommands<'_> {
     fn subscribe(&mut self, connection: ConnectionId, spec: &Spec, kind: Kind, names: &[&[u8]]) {
         let Some(client) = self.connections.get(connection) else { return };
         let id = client.id();
-        self.state.subscriptions.begin(id, self.env.now(), client.is_sentinel());
+        self.subscriptions.begin(id, self.env.now(), client.is_sentinel());
         for name in names {
-            let count = self.state.subscriptions.add(id, kind, name);
+            let count = self.subscriptions.add(id, kind, name);
             self.update_subscribed(connection);
             self.confirm_subscription(connection, spec.name, Some(name), count);
         }
@@ -59,17 +38,17 @@ impl Frontend<'_> {
     fn unsubscribe(&mut self, connection: ConnectionId, spec: &Spec, kind: Kind, names: &[&[u8]]) {
         let Some(client) = self.connections.get(connection) else { return };
         let id = client.id();
-        let all = if names.is_empty() { self.state.subscriptions.of(id, kind) } else { Vec::new() };
+        let all = if names.is_empty() { self.subscriptions.of(id, kind) } else { Vec::new() };
         let names = names.iter().copied().chain(all.iter().map(|name| &name[..]));
         let mut none = true;
         for name in names {
             none = false;
-            let count = self.state.subscriptions.remove(id, kind, name);
+            let count = self.subscriptions.remove(id, kind, name);
             self.update_subscribed(connection);
             self.confirm_subscription(connection, spec.name, Some(name), count);
         }
         if none {
-            let [channels, patterns, sharded] = self.state.subscriptions.counts(id);
+            let [channels, patterns, sharded] = self.subscriptions.counts(id);
             let count = if kind == Kind::Sharded { sharded } else { channels + patterns };
             self.confirm_subscription(connection, spec.name, None, count);
         }
@@ -77,7 +56,7 @@ impl Frontend<'_> {
 
     fn update_subscribed(&mut self, connection: ConnectionId) {
         if let Some(client) = self.connections.get(connection) {
-            client.set_subscribed(self.state.subscriptions.is_subscribed(client.id()));
+            client.set_subscribed(self.subscriptions.is_subscribed(client.id()));
         }
     }
 
@@ -92,7 +71,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let mode = client.reply_mode();
         client.set(ClientOption::Reply(ReplyMode::On));
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.push(3);
             reply.text(command);
             reply.bulk_or_null(name);
@@ -103,12 +82,50 @@ impl Frontend<'_> {
         }
     }
 
+    fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}
+
+impl Frontend<'_> {
+    pub(super) fn pubsub_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        match subscription_action(spec) {
+            Some((kind, true)) => self.subscribe_commands().subscribe(connection, spec, kind, &args[1..]),
+            Some((kind, false)) => self.subscribe_commands().unsubscribe(connection, spec, kind, &args[1..]),
+            None if spec.is_publish() => self.broadcast(connection, message_of(spec, args)),
+            None => return self.pubsub_introspect(connection, spec, &args[1..]),
+        }
+        Ok(())
+    }
+
+    fn pubsub_introspect(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        if spec.short_name() == "help" {
+            return self.reply(connection).help("pubsub");
+        }
+        let request = introspection_request(spec, &args[1..]);
+        self.broadcast(
+            connection,
+            request.ok_or_else(|| command::Error::Arity(spec.name).text().into_owned())?,
+        );
+        Ok(())
+    }
+
     /// PING. For a subscribed RESP2 client, the reply has the form of a message.
     pub(super) fn ping(&mut self, connection: ConnectionId, text: Option<&[u8]>) {
         let Some(client) = self.connections.get(connection) else { return };
         let subscribed =
             client.protocol() == Protocol::Resp2 && self.state.subscriptions.is_subscribed(client.id());
-        self.reply(connection, |reply| match text {
+        self.reply(connection).with(|reply| match text {
             text if subscribed => {
                 reply.array(2);
                 reply.text("pong");

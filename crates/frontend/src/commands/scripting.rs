@@ -2,20 +2,17 @@
 //! source before a change is proposed.
 
 use super::{CommandResult, is, lossy};
-use crate::frontend::Frontend;
-use crate::scripts::Purpose;
+use crate::scripts::{Purpose, ScriptLoader, check_library_memory};
 use base::meter::{Account, Allowance, Meter, request_bytes_max};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::scripts::{LibraryRecord, RestorePolicy};
 use command::{Spec, glob};
 use coordinator::scripts::tasks::KillTarget;
-use env::Io;
 use env::request::ConnectionId;
 use keyspace::rdb;
 use resp::Writer;
 use script::Sha;
-use shard::errors::OUT_OF_MEMORY;
 
 /// The RDB opcode before a library's source in a FUNCTION DUMP payload.
 const LIBRARY: u8 = 245;
@@ -23,7 +20,7 @@ const LIBRARY: u8 = 245;
 /// The RDB type byte of a string.
 const STRING: u8 = 0;
 
-impl Frontend<'_> {
+impl ScriptLoader<'_> {
     pub(super) fn script_command(
         &mut self,
         connection: ConnectionId,
@@ -38,7 +35,7 @@ impl Frontend<'_> {
             ("show", [name]) => {
                 let source = Sha::parse(name).and_then(|sha| self.coordinator.script_source(self.raft, sha));
                 let source = source.ok_or("NOSCRIPT No matching script.")?;
-                self.reply(connection, |reply| reply.bulk(&source));
+                self.reply(connection).with(|reply| reply.bulk(&source));
                 Ok(())
             }
             ("exists", names) => {
@@ -49,7 +46,7 @@ impl Frontend<'_> {
                             .is_some_and(|sha| self.coordinator.script_source(self.raft, sha).is_some())
                     })
                     .collect();
-                self.reply(connection, |reply| {
+                self.reply(connection).with(|reply| {
                     reply.array(known.len());
                     known.iter().for_each(|known| reply.integer(i64::from(*known)));
                 });
@@ -61,19 +58,19 @@ impl Frontend<'_> {
                     [option] if is(option, "sync") || is(option, "async") => {}
                     _ => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
                 }
-                self.change_catalog(connection, args, &CatalogCommand::FlushScripts);
+                self.changer().change_catalog(connection, args, &CatalogCommand::FlushScripts);
                 Ok(())
             }
             ("kill", _) => {
                 self.coordinator.scripts().kill(KillTarget::Scripts)?;
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
-            ("debug", [option]) if is(option, "no") => self.reply_ok(connection),
+            ("debug", [option]) if is(option, "no") => self.reply(connection).ok(),
             ("debug", [option]) if is(option, "yes") || is(option, "sync") => {
                 Err("ERR there is no debugger for scripts; use redis.log to write to the node's log".into())
             }
             ("debug", _) => Err("ERR Use SCRIPT DEBUG YES/SYNC/NO".into()),
-            _ => self.reply_help(connection, "script"),
+            _ => self.reply(connection).help("script"),
         }
     }
 
@@ -92,7 +89,7 @@ impl Frontend<'_> {
                     }
                     policy = RestorePolicy::Replace;
                 }
-                self.check_library_memory()?;
+                check_library_memory(self.connections, self.env, self.raft)?;
                 // The catalog checks this again when it applies the change; this check gives Redis's error
                 // text.
                 if let Ok(header) = script::Header::of_library(code)
@@ -110,7 +107,7 @@ impl Frontend<'_> {
                 Ok(())
             }
             ("delete", [name]) => {
-                self.change_catalog(
+                self.changer().change_catalog(
                     connection,
                     args,
                     &CatalogCommand::DeleteLibrary { name: lossy(name).into_owned() },
@@ -124,7 +121,7 @@ impl Frontend<'_> {
                     [_] => return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
                     _ => return Err(wrong_arity("flush")),
                 }
-                self.change_catalog(connection, args, &CatalogCommand::FlushLibraries);
+                self.changer().change_catalog(connection, args, &CatalogCommand::FlushLibraries);
                 Ok(())
             }
             ("list", options) => self.list_libraries(connection, options),
@@ -139,7 +136,7 @@ impl Frontend<'_> {
                     all.extend_from_slice(&dump[1..dump.len() - rdb::DUMP_FOOTER_BYTES]);
                 }
                 let dump = rdb::seal(all);
-                self.reply(connection, |reply| reply.bulk(&dump));
+                self.reply(connection).with(|reply| reply.bulk(&dump));
                 Ok(())
             }
             ("restore", [payload, options @ ..]) => {
@@ -153,23 +150,17 @@ impl Frontend<'_> {
                     }
                     _ => return Err(wrong_arity("restore")),
                 };
-                self.check_library_memory()?;
+                check_library_memory(self.connections, self.env, self.raft)?;
                 let texts = libraries_in_dump(payload, self.raft.least_allowance(self.env))?;
                 self.load_libraries(connection, texts, Purpose::Libraries { policy, replies_name: false });
                 Ok(())
             }
             ("kill", _) => {
                 self.coordinator.scripts().kill(KillTarget::Functions)?;
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
-            _ => self.reply_help(connection, "function"),
+            _ => self.reply(connection).help("function"),
         }
-    }
-
-    /// Fails with OOM if memory is still full after eviction, since libraries take memory too.
-    pub(crate) fn check_library_memory(&mut self) -> Result<(), std::borrow::Cow<'static, str>> {
-        self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        if self.raft.is_out_of_memory() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
     }
 
     fn list_libraries(&mut self, connection: ConnectionId, options: &[&[u8]]) -> CommandResult {
@@ -196,7 +187,7 @@ impl Frontend<'_> {
             })
             .cloned()
             .collect();
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.array(libraries.len());
             libraries.iter().for_each(|library| describe(library, with_code, reply));
         });
@@ -210,7 +201,7 @@ impl Frontend<'_> {
         let now = self.env.now();
         let running = self.coordinator.scripts().running().find(|task| task.is_function);
         let running = running.map(|task| (task.args.clone(), now.since(task.since)));
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.map(2);
             reply.text("running_script");
             match running {

@@ -1,8 +1,10 @@
 //! The SIHAI command: cluster status, the nodes' reports, node removal and backups, which have no Redis
 //! equivalent.
 
-use super::{CommandResult, is, lossy, syntax};
+use super::{CommandResult, lossy};
 use crate::auth::log::Context;
+use crate::connection::Connections;
+use crate::diagnostics::inspector::Inspector;
 use crate::frontend::Frontend;
 use base::NodeId;
 use catalog::command::CatalogCommand;
@@ -14,6 +16,20 @@ use resp::number::parse_integer;
 use status::json::status_json;
 use std::borrow::Cow;
 
+impl Inspector<'_> {
+    /// The reply to SIHAI STATUS. A user who may read all keys also learns in which keys replicas differ.
+    fn status_for_user(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> String {
+        let mut status = self.status(self.env.now());
+        let reads_all_keys = reads_all_keys(self.connections, connection, spec, args);
+        let recorded =
+            self.raft.catalog().and_then(|catalog| catalog.comparison()).filter(|_| reads_all_keys);
+        if let (Some(shown), Some(recorded)) = (&mut status.comparison, recorded) {
+            shown.differences = recorded.differences;
+        }
+        status_json(&status)
+    }
+}
+
 impl Frontend<'_> {
     pub(super) fn sihai_command(
         &mut self,
@@ -23,24 +39,20 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match spec.short_name() {
             "status" => {
-                let text = self.status_for_user(connection, spec, args);
-                self.reply(connection, |reply| reply.text(&text));
+                let text = self.inspector().status_for_user(connection, spec, args);
+                self.reply(connection).with(|reply| reply.text(&text));
                 Ok(())
             }
             "gather" => self.gather(connection, &args[2..]),
             "verify" => self.request_comparison(connection, args),
-            "split" => self.split_shard(connection, args),
-            "move" => self.move_replica(connection, args),
-            "leader" => self.prefer_leader(connection, args),
-            "rebuild" => self.rebuild_replica(connection, args),
-            "backup" => self.backup_command(connection, args),
-            "restore" => self.restore_command(connection, args),
-            "remove" => self.remove_node(connection, args),
-            _ => {
-                let container = command::lookup(b"sihai").expect("SIHAI is in the table");
-                self.reply(connection, |reply| command::introspect::help(container, reply));
-                Ok(())
-            }
+            "split" => self.placer().split_shard(connection, args),
+            "move" => self.placer().move_replica(connection, args),
+            "leader" => self.placer().prefer_leader(connection, args),
+            "rebuild" => self.placer().rebuild_replica(connection, args),
+            "backup" => self.backup_commands().backup_command(connection, args),
+            "restore" => self.backup_commands().restore_command(connection, args),
+            "remove" => self.placer().remove_node(connection, args),
+            _ => self.reply(connection).help("sihai"),
         }
     }
 
@@ -50,8 +62,8 @@ impl Frontend<'_> {
         let request = (last + 1).max(self.env.agreed_wall().0);
         let change =
             CatalogCommand::Set { key: setting::COMPARISON_REQUEST.into(), value: request.to_string() };
-        if let Some(ticket) = self.await_catalog_change(connection, args) {
-            self.change_catalog_for(ticket, &change, Some(format!(":{request}\r\n").into()));
+        if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+            self.changer().change_catalog_for(ticket, &change, Some(format!(":{request}\r\n").into()));
         }
         Ok(())
     }
@@ -79,28 +91,10 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// The reply to SIHAI STATUS. A user who may read all keys also learns in which keys replicas differ.
-    fn status_for_user(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> String {
-        let mut status = self.inspector().status(self.env.now());
-        let reads_all_keys = self.reads_all_keys(connection, spec, args);
-        let recorded =
-            self.raft.catalog().and_then(|catalog| catalog.comparison()).filter(|_| reads_all_keys);
-        if let (Some(shown), Some(recorded)) = (&mut status.comparison, recorded) {
-            shown.differences = recorded.differences;
-        }
-        status_json(&status)
-    }
-
-    /// Whether the client's user may run this command, and may read all keys.
-    fn reads_all_keys(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
-        (self.connections.get(connection))
-            .is_some_and(|client| client.user().covers_prefixes(spec, args, &[Vec::new()], false))
-    }
-
     /// Fails unless the client's user may run this command.
     fn require(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let spec = command::resolve(args).expect("the command is in the table");
-        let Some(denied) = self.acl_denial(connection, spec, args) else { return Ok(()) };
+        let Some(denied) = self.connections.acl_denial(connection, spec, args) else { return Ok(()) };
         self.log_acl_denial(connection, spec, args, denied, Context::Toplevel);
         Err(denied.text(spec).into())
     }
@@ -110,21 +104,18 @@ impl Frontend<'_> {
         let args: &[&[u8]] = &[b"slowlog", b"get"];
         self.require(connection, args)?;
         let spec = command::resolve(args).expect("the command is in the table");
-        if self.reads_all_keys(connection, spec, args) {
+        if reads_all_keys(self.connections, connection, spec, args) {
             return Ok(());
         }
         Err("NOPERM the slow log holds keys and values, so it takes a user who may read all keys".into())
     }
+}
 
-    fn remove_node(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let [force, overcommits] =
-            ["force", "overcommit"].map(|name| args[4..].iter().any(|arg| is(arg, name)));
-        if !is(args[2], "node") || args.len() != 4 + usize::from(force) + usize::from(overcommits) {
-            return Err(syntax());
-        }
-        let change = CatalogCommand::RemoveNode { node: parse_node_id(args[3])?, force };
-        self.change_placement(connection, args, change, overcommits)
-    }
+/// Whether the client's user may run this command, and may read all keys.
+fn reads_all_keys(connections: &Connections, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+    connections
+        .at(connection)
+        .is_some_and(|client| client.user().covers_prefixes(spec, args, &[Vec::new()], false))
 }
 
 pub(super) fn parse_node_id(id: &[u8]) -> Result<NodeId, Cow<'static, str>> {

@@ -1,8 +1,8 @@
 //! CLIENT TRACKING, CACHING and TRACKINGINFO: a connection's options for client-side caching.
 
 use super::{CommandResult, is, syntax};
-use crate::frontend::Frontend;
-use crate::tracking::Tracker;
+use crate::connection::ids::local_id;
+use crate::tracking::{Invalidator, Tracker};
 use bytes::Bytes;
 use command::Error;
 use env::api::ClientId;
@@ -104,7 +104,7 @@ fn collision(prefix: &[u8], what: &str, other: &[u8]) -> Cow<'static, str> {
     .into()
 }
 
-impl Frontend<'_> {
+impl Invalidator<'_> {
     /// CLIENT TRACKING ON or OFF.
     pub(super) fn set_tracking(
         &mut self,
@@ -117,7 +117,7 @@ impl Frontend<'_> {
         let mut options = TrackingOptions::parse(args)?;
         // An id that doesn't belong to this node becomes 0, which no connection has.
         options.tracker.redirect =
-            options.tracker.redirect.map(|id| self.local_id(id.0).unwrap_or(ClientId(0)));
+            options.tracker.redirect.map(|id| local_id(self.env, self.raft, id.0).unwrap_or(ClientId(0)));
         if let Some(target) = options.tracker.redirect
             && self.connections.find_open(target).is_none()
         {
@@ -125,42 +125,42 @@ impl Frontend<'_> {
         }
         if is(switch, "off") {
             self.disable_tracking(id);
-            return self.reply_ok(connection);
+            return self.reply(connection).ok();
         } else if !is(switch, "on") {
             return Err(syntax());
         }
-        options.check(self.state.tracking.of(id))?;
+        options.check(self.tracking.of(id))?;
         let mut prefixes: BTreeSet<Bytes> = options.prefixes.into_iter().collect();
         if options.tracker.broadcast && prefixes.is_empty() {
             prefixes.insert(Bytes::new());
         }
         let mut tracker = options.tracker;
         tracker.prefixes = prefixes;
-        self.state.tracking.enable(id, tracker);
+        self.tracking.enable(id, tracker);
         self.update_tracking_enabled();
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 
     /// CLIENT CACHING, which applies to the next command.
     pub(super) fn set_caching(&mut self, connection: ConnectionId, choice: &[u8]) -> CommandResult {
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let id = client.id();
-        let tracker = self.state.tracking.of_mut(id).ok_or(CACHING_NOT_ENABLED)?;
+        let tracker = self.tracking.of_mut(id).ok_or(CACHING_NOT_ENABLED)?;
         match choice {
             _ if is(choice, "yes") && !tracker.opt_in => return Err(NOT_OPT_IN.into()),
             _ if is(choice, "no") && !tracker.opt_out => return Err(NOT_OPT_OUT.into()),
             _ if is(choice, "yes") || is(choice, "no") => tracker.caching = true,
             _ => return Err(syntax()),
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 
     /// CLIENT TRACKINGINFO.
     pub(super) fn tracking_info(&mut self, connection: ConnectionId) {
         let Some(client) = self.connections.get(connection) else { return };
         let id = client.id();
-        let redirection = self.redirection(id);
-        let tracker = self.state.tracking.of(id);
+        let redirection = self.tracking.redirection(self.env, self.raft, id);
+        let tracker = self.tracking.of(id);
         let off = tracker.is_none();
         let tracker = tracker.cloned().unwrap_or_default();
         let flags = [
@@ -175,7 +175,7 @@ impl Frontend<'_> {
             (tracker.redirect_broken, "broken_redirect"),
         ];
         let flags: Vec<&str> = flags.into_iter().filter(|(set, _)| *set).map(|(_, flag)| flag).collect();
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.map(3);
             reply.text("flags");
             reply.set(flags.len());

@@ -10,10 +10,13 @@
 //! - `available`: makes commands on available databases wait for the peers.
 
 use super::{Client, Connections, QueuedReply};
+use crate::blocking::BlockedClients;
 use crate::frontend::Frontend;
+use ::available::Replicator;
 use base::{DatabaseId, Duration, Time};
 use budget::{Budget, Budgets, Class, Reservation};
 use command::{Flags, Scope, Spec, id};
+use env::Env;
 use env::api::{ClientId, Config};
 use env::request::{ConnectionId, ReplyTicket};
 use env::stats::AdmissionStats;
@@ -128,7 +131,7 @@ impl Admission {
         budgets[Class::Writes].limit = bytes / 2;
         budgets[Class::Output].limit = bytes;
         budgets[Class::SlowOutput].limit = bytes / 3 * 2;
-        budgets[Class::Growth].limit = growth::FULL_WINDOW;
+        budgets[Class::Growth].limit = growth::FULL_QUOTA;
         budgets[Class::Deltas].limit = u64::MAX;
         let mut small_input = Budget::default();
         small_input.limit = bytes / 2;
@@ -304,9 +307,32 @@ impl Connections {
             limit: limit.value(),
         }
     }
+
+    #[cold]
+    fn await_admission(&mut self, connection: ConnectionId, class: Class) -> bool {
+        let Connections { clients, admission, now, .. } = &mut *self;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
+        base::mark!("command_waits_for_admission");
+        client.suspend();
+        // A client with pending commands doesn't queue. It asks again when those commands are answered.
+        if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
+            admission.budgets[class].waiting.push_back((client.id, *now));
+        }
+        false
+    }
 }
 
-impl Frontend<'_> {
+/// A handle that decides whether a request is dispatched now, waits for its turn, or is refused.
+#[derive(Debug)]
+pub(crate) struct Admitter<'a> {
+    pub(crate) blocked: &'a BlockedClients,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) available: &'a Replicator,
+}
+
+impl Admitter<'_> {
     /// Whether a command may be dispatched now. If not, its client is suspended until its turn. `bytes` is
     /// the size of the command, and `input_bytes` also includes the input behind the command.
     #[inline]
@@ -320,14 +346,14 @@ impl Frontend<'_> {
         if base::bug!(self.env.config().bugs.admits_everything) {
             return true;
         }
-        if self.raft.memory().is_limited() && self.must_await_window(connection, turn, args) {
-            return self.await_admission(connection, Class::Growth);
+        if self.raft.memory().is_limited() && self.must_await_quota(connection, turn, args) {
+            return self.connections.await_admission(connection, Class::Growth);
         }
         if let Some(class) = self.awaited_by_available(connection, args) {
-            return self.await_admission(connection, class);
+            return self.connections.await_admission(connection, class);
         }
         if self.must_await_writes(connection, args, bytes) {
-            return self.await_admission(connection, Class::Writes);
+            return self.connections.await_admission(connection, Class::Writes);
         }
         if self.connections.admission.is_capped() && !self.admit_reply(connection, args) {
             return false;
@@ -353,29 +379,17 @@ impl Frontend<'_> {
             (turn.class, turn.cost_left) = (class, admission.limit.value() * factor);
             return true;
         }
-        !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, class)
+        !command::resolve(args).is_ok_and(needs_admission)
+            || self.connections.await_admission(connection, class)
     }
 
     fn is_of_cold_class(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
-        let Some((client, spec)) = self.connections.get(connection).zip(command::resolve(args).ok()) else {
+        let Some((client, spec)) = self.connections.at(connection).zip(command::resolve(args).ok()) else {
             return false;
         };
         let database = self.raft.database(client.database());
         spec.scope == Scope::Script && client.share.has_met_cold_values
             || database.and_then(|database| load_cost(self.raft, database, spec, args)).is_some()
-    }
-
-    #[cold]
-    fn await_admission(&mut self, connection: ConnectionId, class: Class) -> bool {
-        let Connections { clients, admission, now, .. } = &mut *self.connections;
-        let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
-        base::mark!("command_waits_for_admission");
-        client.suspend();
-        // A client with pending commands doesn't queue. It asks again when those commands are answered.
-        if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
-            admission.budgets[class].waiting.push_back((client.id, *now));
-        }
-        false
     }
 
     /// Adds the command that was just dispatched to the load.
@@ -424,7 +438,7 @@ impl Frontend<'_> {
             admission.budgets[turn.class].add(&mut admission.flush_costs[turn.class as usize], cost);
         }
         if self.raft.memory().is_limited() {
-            self.charge_window(connection, args, bytes, holds_share);
+            self.charge_quota(connection, args, bytes, holds_share);
         }
         if self.env.budget_bytes().is_some() {
             self.reserve_write(connection, bytes, holds_share);
@@ -433,7 +447,9 @@ impl Frontend<'_> {
             self.reserve_reply(connection, args, holds_share);
         }
     }
+}
 
+impl Frontend<'_> {
     /// Resumes the waiting clients that there is room for, in the order of their arrival.
     pub(super) fn admit_waiting_clients(&mut self) {
         while let Some(class) = self.connections.admission.ready_class() {

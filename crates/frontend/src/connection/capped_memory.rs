@@ -11,9 +11,10 @@
 //! hard limit never falls below it, so one client's large request never costs another client its connection.
 
 use super::admission::SMALL_REPLY_BYTES_MAX;
-use super::{Client, Connections, QueuedReply};
+use super::{Admitter, Client, Connections, QueuedReply};
 use crate::frontend::Frontend;
 use command::id;
+use env::Env;
 use env::api::{ClientId, Level};
 use env::request::{ConnectionId, ReplyTicket};
 
@@ -192,6 +193,31 @@ impl Connections {
         self.memory.refused_clients += 1;
         self.touch(connection);
     }
+
+    fn log_refused_clients(&mut self, env: &mut Env) {
+        if let count @ 1.. = std::mem::take(&mut self.memory.refused_clients) {
+            env.counters_mut().clients_evicted += count;
+            let text = format!("disconnected {count} clients, whose output had no room under the memory cap");
+            env.log(Level::Warn, text);
+        }
+    }
+}
+
+impl Admitter<'_> {
+    /// Refuses incomplete commands and queued transactions to free `excess` bytes, but lets them keep `share`
+    /// bytes together. The smallest of the large requests go first, being the furthest from being served.
+    fn refuse_requests(&mut self, excess: u64, share: u64) {
+        let requests = self.connections.iter().map(|client| (client.unexecuted_bytes() as u64, client.id));
+        let mut requests = Vec::from_iter(requests.filter(|(bytes, _)| *bytes > HARMLESS_BYTES_MAX));
+        let mut excess =
+            excess.min(requests.iter().map(|(bytes, _)| bytes).sum::<u64>().saturating_sub(share));
+        requests.sort_unstable_by_key(|(bytes, id)| (*bytes <= SMALL_REPLY_BYTES_MAX, *bytes, *id));
+        for (bytes, id) in requests {
+            if excess > 0 && self.connections.find(id).is_some_and(|it| self.refuse_unexecuted(it)) {
+                excess = excess.saturating_sub(bytes);
+            }
+        }
+    }
 }
 
 impl Frontend<'_> {
@@ -210,7 +236,7 @@ impl Frontend<'_> {
         else {
             return;
         };
-        self.log_refused_clients();
+        self.connections.log_refused_clients(self.env);
         self.connections.free_sent_messages();
         if self.connections.memory.checked_bytes > share / 4 {
             // Thousands of idle clients each keep a buffer for their next reply.
@@ -227,7 +253,7 @@ impl Frontend<'_> {
         // Refuse requests at 7/8 of the soft limit, so that refusals come before disconnections even if the
         // hard limit is no higher.
         if total > soft / 8 * 7 {
-            self.refuse_requests(total - soft / 8 * 7, share.min(soft / 2));
+            self.admitter().refuse_requests(total - soft / 8 * 7, share.min(soft / 2));
             total = self.connections.memory_bytes();
         }
         let hard = self.connections.renew_promise(soft, share).min(usual);
@@ -242,29 +268,6 @@ impl Frontend<'_> {
             of_writes: usual + margin,
             of_messages: hard + margin,
         });
-    }
-
-    fn log_refused_clients(&mut self) {
-        if let count @ 1.. = std::mem::take(&mut self.connections.memory.refused_clients) {
-            self.env.counters_mut().clients_evicted += count;
-            let text = format!("disconnected {count} clients, whose output had no room under the memory cap");
-            self.env.log(Level::Warn, text);
-        }
-    }
-
-    /// Refuses incomplete commands and queued transactions to free `excess` bytes, but lets them keep `share`
-    /// bytes together. The smallest of the large requests go first, being the furthest from being served.
-    fn refuse_requests(&mut self, excess: u64, share: u64) {
-        let requests = self.connections.iter().map(|client| (client.unexecuted_bytes() as u64, client.id));
-        let mut requests = Vec::from_iter(requests.filter(|(bytes, _)| *bytes > HARMLESS_BYTES_MAX));
-        let mut excess =
-            excess.min(requests.iter().map(|(bytes, _)| bytes).sum::<u64>().saturating_sub(share));
-        requests.sort_unstable_by_key(|(bytes, id)| (*bytes <= SMALL_REPLY_BYTES_MAX, *bytes, *id));
-        for (bytes, id) in requests {
-            if excess > 0 && self.connections.find(id).is_some_and(|it| self.refuse_unexecuted(it)) {
-                excess = excess.saturating_sub(bytes);
-            }
-        }
     }
 
     /// Disconnects clients until their `total` memory fits the limit, and returns the remaining total. As in
@@ -287,7 +290,7 @@ impl Frontend<'_> {
             && let Some(Candidate { bytes, id, .. }) = candidates.pop()
         {
             total = total.saturating_sub(bytes);
-            if !self.connections.find(id).is_some_and(|it| self.refuse_unexecuted(it)) {
+            if !self.connections.find(id).is_some_and(|it| self.admitter().refuse_unexecuted(it)) {
                 self.evict_client(
                     id,
                     bytes,

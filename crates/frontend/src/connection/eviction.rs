@@ -78,7 +78,7 @@ impl Frontend<'_> {
         });
         for id in idle.map(|client| client.id).collect::<Vec<ClientId>>() {
             if let Some(connection) = self.connections.find(id) {
-                self.close_after_reply(connection);
+                self.invalidator().close_after_reply(connection);
             }
         }
     }

@@ -1,52 +1,26 @@
-//! A connection as clients see it: its id, and its line in CLIENT LIST, CLIENT INFO and ACL LOG.
+//! A connection as clients see it: its line in CLIENT LIST, CLIENT INFO and ACL LOG.
 
 use super::Client;
-use crate::frontend::Frontend;
+use crate::connection::ids::public_id;
+use crate::diagnostics::inspector::Inspector;
 use base::Time;
-use catalog::settings::failover::ClusterEmulation;
 use env::api::ClientId;
 use resp::Protocol;
 use std::fmt::Write;
 
-/// A cluster-wide client id is `node id * IDS_PER_NODE + the node's own id for the connection`.
-const IDS_PER_NODE: u64 = 1_000_000_000_000;
-
-impl Frontend<'_> {
-    /// Whether the cluster presents itself as one server, with one list of clients.
-    pub(crate) fn is_one_server(&self) -> bool {
-        self.raft.view().failover.emulation == ClusterEmulation::No
-    }
-
-    /// The id by which clients know a connection, as in CLIENT ID.
-    pub(crate) fn public_id(&self, id: ClientId) -> u64 {
-        if self.is_one_server() { id.0.saturating_add(self.first_id()) } else { id.0 }
-    }
-
-    /// Converts an id that a client has given to this node's own id for a connection. `None` if the id can't
-    /// belong to this node. A cluster-wide id stays valid when the cluster emulation setting changes.
-    pub(crate) fn local_id(&self, id: u64) -> Option<ClientId> {
-        let first = if id < IDS_PER_NODE && !self.is_one_server() { 0 } else { self.first_id() };
-        id.checked_sub(first).filter(|id| *id < IDS_PER_NODE).map(ClientId)
-    }
-
-    fn first_id(&self) -> u64 {
-        u64::from(self.env.me().0).saturating_mul(IDS_PER_NODE)
-    }
-}
-
 /// The CLIENT INFO line of a connection, without the newline.
-pub(crate) fn describe_client(frontend: &Frontend<'_>, id: ClientId) -> String {
-    let client = frontend.connections.iter().find(|client| client.id == id);
+pub(crate) fn describe_client(inspector: &Inspector<'_>, id: ClientId) -> String {
+    let client = inspector.connections.iter().find(|client| client.id == id);
     client.map_or_else(String::new, |client| {
-        describe(client, frontend, frontend.env.now()).trim_end().to_string()
+        describe(client, inspector, inspector.env.now()).trim_end().to_string()
     })
 }
 
 /// One line of CLIENT LIST, with the fields of Redis that apply here. `fd` is always -1: a node is sans-IO
 /// and has no file descriptors.
-pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> String {
-    let (flags, local) = (flags_of(client, frontend), &frontend.env.config().addresses.client);
-    let [channels, patterns, sharded] = frontend.state.subscriptions.counts(client.id);
+pub(crate) fn describe(client: &Client, inspector: &Inspector<'_>, now: Time) -> String {
+    let (flags, local) = (flags_of(client, inspector), &inspector.env.config().addresses.client);
+    let [channels, patterns, sharded] = inspector.state.subscriptions.counts(client.id);
     let (output, backlog) = (client.output_bytes() - client.backlog, client.backlog);
     let spare = client.input.capacity() - client.input.len();
     let input = client.input.len() + client.argv_bytes;
@@ -65,7 +39,7 @@ pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> S
         "id={} addr={} laddr={local} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} ssub={sharded} multi={} \
          qbuf={input} qbuf-free={spare} argv-mem={} multi-mem={queued} rbs={capacity} rbp={capacity} obl={output} oll={} omem={backlog} tot-mem={memory} events={events} cmd={} \
          user={} redir={} resp={} lib-name={} lib-ver={} watch={}",
-        frontend.public_id(client.id),
+        public_id(inspector.env, inspector.raft, client.id),
         client.address,
         String::from_utf8_lossy(&client.name),
         now.since(client.since).as_secs(),
@@ -76,7 +50,7 @@ pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> S
         client.pending(),
         client.last_command,
         escape_user_name(client.user.name()),
-        frontend.redirection(client.id),
+        inspector.state.tracking.redirection(inspector.env, inspector.raft, client.id),
         if client.protocol == Protocol::Resp3 { 3 } else { 2 },
         String::from_utf8_lossy(&client.library.0),
         String::from_utf8_lossy(&client.library.1),
@@ -87,20 +61,20 @@ pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> S
 }
 
 /// The letters of the `flags` field of CLIENT LIST.
-pub(crate) fn flags_of(client: &Client, frontend: &Frontend<'_>) -> String {
+pub(crate) fn flags_of(client: &Client, inspector: &Inspector<'_>) -> String {
     let mut flags = String::new();
     let is_blocked =
-        frontend.state.blocked.is_blocked(client.id) || frontend.state.pause.is_waiting(client.id);
+        inspector.state.blocked.is_blocked(client.id) || inspector.state.pause.is_waiting(client.id);
     for (set, flag) in [
-        (frontend.state.monitors.has(client.id), 'O'),
-        (frontend.state.sync.stream().has(client.id), 'S'),
+        (inspector.state.monitors.has(client.id), 'O'),
+        (inspector.state.sync.stream().has(client.id), 'S'),
         (is_blocked, 'b'),
-        (frontend.state.subscriptions.is_subscribed(client.id), 'P'),
+        (inspector.state.subscriptions.is_subscribed(client.id), 'P'),
         (client.transaction.in_multi(), 'x'),
         (client.closing, 'c'),
-        (frontend.state.tracking.of(client.id).is_some(), 't'),
-        (frontend.state.tracking.of(client.id).is_some_and(|tracker| tracker.redirect_broken), 'R'),
-        (frontend.state.tracking.of(client.id).is_some_and(|tracker| tracker.broadcast), 'B'),
+        (inspector.state.tracking.of(client.id).is_some(), 't'),
+        (inspector.state.tracking.of(client.id).is_some_and(|tracker| tracker.redirect_broken), 'R'),
+        (inspector.state.tracking.of(client.id).is_some_and(|tracker| tracker.broadcast), 'B'),
         (client.no_evict, 'e'),
         (client.no_touch, 'T'),
     ] {

@@ -1,11 +1,14 @@
 //! Accepts and closes connections, parses their input into commands, and applies backpressure when too many
 //! commands are pending.
 
+use super::Connections;
 use super::admission::Turn;
 use crate::auth::PROTECTED_MODE_ERROR;
+use crate::dispatch::order::look_ahead;
 use crate::frontend::Frontend;
 use crate::startup::LOADING;
 use bytes::Bytes;
+use env::Env;
 use env::api::{ClientId, Effect};
 use env::request::ConnectionId;
 use resp::Writer;
@@ -20,6 +23,26 @@ const WAITING_BYTES_MAX: usize = 16 << 10;
 const TOO_MUCH_BEHIND_BLOCKED: &[u8] =
     b"-OOM the blocking command was ended without an effect: the node can't hold \
     the commands that were sent behind it. Wait for its reply before you send more\r\n";
+
+impl Connections {
+    pub(super) fn stop_reading(&mut self, env: &mut Env, connection: ConnectionId) {
+        let Some(client) = self.get(connection) else { return };
+        if !client.throttled {
+            client.throttled = true;
+            let id = client.id;
+            env.emit(Effect::SetReading { client: id, on: false });
+        }
+    }
+
+    /// Resumes clients that were suspended without a pending command.
+    pub(crate) fn resume_held(&mut self, clients: impl IntoIterator<Item = ClientId>) {
+        for client in clients {
+            if let Some(connection) = self.find(client) {
+                self.resume(connection);
+            }
+        }
+    }
+}
 
 impl Frontend<'_> {
     /// Admits a new connection, unless `maxclients` or protected mode rejects it.
@@ -63,7 +86,7 @@ impl Frontend<'_> {
             return;
         }
         if self.connections.refusals.closes_on_input(id) {
-            return self.close_after_reply(connection);
+            return self.invalidator().close_after_reply(connection);
         }
         let Some(client) = self.connections.get(connection) else { return };
         if client.closing {
@@ -77,15 +100,15 @@ impl Frontend<'_> {
             let bytes_max = if client.share.is_waiting { WAITING_BYTES_MAX } else { SUSPENDED_BYTES_MAX };
             let bytes = client.input.len();
             if bytes > bytes_max && !self.read_on_if_blocked(id, bytes) {
-                self.stop_reading(connection);
+                self.connections.stop_reading(self.env, connection);
             }
-            self.limit_input(connection);
+            self.admitter().limit_input(connection);
         } else if client.input.is_empty() {
             let consumed = self.parse_commands(connection, &bytes);
             if let Some(client) = self.connections.get(connection) {
                 client.input.extend_from_slice(&bytes[consumed..]);
             }
-            self.limit_input(connection);
+            self.admitter().limit_input(connection);
         } else {
             client.input.extend_from_slice(&bytes);
             self.parse_input(connection);
@@ -102,7 +125,8 @@ impl Frontend<'_> {
         if !self.state.blocked.is_blocked(id) {
             return false;
         }
-        let has_room = bytes <= self.raft.memory().limits().query_bytes && self.has_room_when_blocked(bytes);
+        let has_room =
+            bytes <= self.raft.memory().limits().query_bytes && self.admitter().has_room_when_blocked(bytes);
         if !has_room {
             base::mark!("blocked_client_has_too_much_input");
             self.unblock_client(id, Some(Bytes::from_static(TOO_MUCH_BEHIND_BLOCKED)));
@@ -122,7 +146,7 @@ impl Frontend<'_> {
             }
             client.input = input;
         }
-        self.limit_input(connection);
+        self.admitter().limit_input(connection);
     }
 
     /// Runs the commands at the front of `data`, and returns the number of bytes consumed.
@@ -133,7 +157,7 @@ impl Frontend<'_> {
     }
 
     fn dispatch_commands(&mut self, connection: ConnectionId, data: &[u8]) -> usize {
-        let is_passwordless = self.is_passwordless();
+        let is_passwordless = self.state.users.is_passwordless();
         let Some(client) = self.connections.get(connection).filter(|client| !client.closing) else {
             return data.len();
         };
@@ -144,13 +168,13 @@ impl Frontend<'_> {
             .set_limits(Limits { unauthenticated: !authenticated && !is_passwordless, ..Limits::default() });
         // Look ahead only at the start of a command, so that a fragmented command isn't scanned repeatedly.
         if !reader.is_mid_command() {
-            self.look_ahead(connection, data);
+            look_ahead(self.connections, self.env, self.raft, connection, data);
         }
         let (mut at, mut prefetched, mut turn) = (0, 0, Turn::default());
         loop {
             // Prefetch only at the start of a command, so that a fragmented command isn't scanned repeatedly.
             if at >= prefetched && !reader.is_mid_command() {
-                prefetched = at + self.prefetch_pipeline(connection, &data[at..]);
+                prefetched = at + self.connections.prefetch_pipeline(self.raft, connection, &data[at..]);
             }
             match limit_query_buffer(
                 self.raft.memory().limits().query_bytes,
@@ -159,17 +183,17 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
-                    if self.reject_if_oversized(connection, &args, consumed) {
+                    if self.admitter().reject_if_oversized(connection, &args, consumed) {
                         at += consumed;
                         continue;
                     }
-                    if !self.admit(connection, &mut turn, &args, (consumed, data.len() - at))
+                    if !self.admitter().admit(connection, &mut turn, &args, (consumed, data.len() - at))
                         || !self.process_command(connection, &args, at + consumed < data.len())
                     {
                         // The command must wait, and will be parsed again.
                         break;
                     }
-                    self.charge(connection, &mut turn, &args, consumed);
+                    self.admitter().charge(connection, &mut turn, &args, consumed);
                     drop(args);
                     self.evict_clients_after_traffic();
                     at += consumed;
@@ -190,7 +214,7 @@ impl Frontend<'_> {
                         || client.pending_bytes >= config.client_pending_bytes_max
                         || client.unsent_bytes() >= config.client_output_bytes_max / 8
                     {
-                        self.stop_reading(connection);
+                        self.connections.stop_reading(self.env, connection);
                         break;
                     }
                     if client.is_suspended() {
@@ -203,7 +227,7 @@ impl Frontend<'_> {
                 }
                 Ok(Progress::Incomplete { needed }) => {
                     if !(reader.is_mid_command()
-                        && self.refuse_if_oversized(connection, &mut reader, &data[at..], needed))
+                        && self.admitter().refuse_if_oversized(connection, &mut reader, &data[at..], needed))
                     {
                         break;
                     }
@@ -233,44 +257,18 @@ impl Frontend<'_> {
             );
         let error = if is_early { LOADING.into() } else { format!("ERR {error}") };
         self.connections.reply_now(connection, |out| Writer::new(out, resp::Protocol::Resp2).error(error));
-        self.close_after_reply(connection);
-    }
-
-    pub(super) fn stop_reading(&mut self, connection: ConnectionId) {
-        let Some(client) = self.connections.get(connection) else { return };
-        if !client.throttled {
-            client.throttled = true;
-            let id = client.id;
-            self.env.emit(Effect::SetReading { client: id, on: false });
-        }
-    }
-
-    /// Closes a connection after its pending replies.
-    pub(crate) fn close_after_reply(&mut self, connection: ConnectionId) {
-        if let Some(client) = self.connections.at(connection) {
-            self.disable_tracking(client.id);
-        }
-        self.connections.close_after_reply(connection);
+        self.invalidator().close_after_reply(connection);
     }
 
     /// Resumes parsing for the suspended and throttled clients that can continue.
     pub fn resume_clients(&mut self) {
-        self.update_available_classes();
+        self.admitter().update_available_classes();
         self.evict_clients_after_traffic();
         for connection in self.connections.take_resumable() {
             self.resume_client(connection);
         }
         self.connections.count_output();
         self.admit_waiting_clients();
-    }
-
-    /// Resumes clients that were suspended without a pending command.
-    pub(crate) fn resume_held(&mut self, clients: impl IntoIterator<Item = ClientId>) {
-        for client in clients {
-            if let Some(connection) = self.connections.find(client) {
-                self.connections.resume(connection);
-            }
-        }
     }
 
     pub(super) fn resume_client(&mut self, connection: ConnectionId) {
@@ -312,6 +310,17 @@ impl Frontend<'_> {
         self.connections.touch(connection);
     }
 
+    /// Ends a client's blocked command, WAIT or WAITAOF with `reply`, or with the timeout reply if `reply` is
+    /// `None`. Returns whether the client was waiting.
+    pub(crate) fn unblock_client(&mut self, client: ClientId, reply: Option<Bytes>) -> bool {
+        if !self.state.blocked.is_blocked(client) {
+            return self.wait_commands().cancel_sync_wait(client, reply.as_ref())
+                || self.wait_commands().end_replica_wait(client, reply);
+        }
+        self.blocking().unblock(client, reply);
+        true
+    }
+
     /// Closes a connection at once, dropping its pending replies.
     pub(crate) fn close_client(&mut self, id: ClientId) {
         self.handle_client_closed(id);
@@ -325,12 +334,12 @@ impl Frontend<'_> {
         }
         self.connections.close(id);
         self.state.subscriptions.forget(id);
-        self.disable_tracking(id);
-        self.end_monitoring(id);
+        self.invalidator().disable_tracking(id);
+        self.monitoring().end_monitoring(id);
         self.state.pause.forget(id);
-        self.release_swap(id);
+        self.swapper().release_swap(id);
         self.state.catalog_syncs.forget(id);
-        self.blocked_client_gone(id);
+        self.blocking().handle_client_gone(id);
         self.exporter().forget_follower(id);
     }
 
@@ -343,8 +352,8 @@ impl Frontend<'_> {
 
     /// Handles the end of a client's input. A blocked client is then treated as disconnected.
     pub fn handle_input_closed(&mut self, client: ClientId) {
-        self.blocked_client_gone(client);
-        self.end_replica_wait(client, None);
+        self.blocking().handle_client_gone(client);
+        self.wait_commands().end_replica_wait(client, None);
         self.connections.close_input(client);
     }
 }

@@ -4,17 +4,18 @@
 //! Under `auto`, every executed command gets its reply before the connection closes. A library that resends
 //! unanswered commands therefore executes none twice. Under `disconnect`, a command may be executed twice.
 
-use super::{Client, QueuedReply, ReplyMode};
+use super::{Client, Connections, QueuedReply, ReplyMode};
+use crate::databases::needs_quorum;
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
 use catalog::settings::failover::OnNoQuorum;
-use catalog::state::databases::is_consistent;
 use command::{Scope, id};
 use coordinator::commit::pipeline::stops_pipeline;
+use env::Env;
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket};
-use multiraft::Outage;
+use multiraft::{MultiRaft, Outage};
 use shard::errors::RequestError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,62 +74,67 @@ impl Client {
     }
 }
 
-impl Frontend<'_> {
+impl Connections {
     /// Adopts the catalog's `on-no-quorum`.
-    pub fn refresh_outage_policy(&mut self) {
-        self.connections.refusals.policy = self.raft.view().failover.on_no_quorum;
-    }
-
-    /// Whether a client has selected a consistent database. An outage doesn't affect the other databases.
-    pub(crate) fn needs_quorum(&self, client: &Client) -> bool {
-        self.raft.database(client.database()).is_none_or(is_consistent)
+    pub fn refresh_outage_policy(&mut self, raft: &MultiRaft) {
+        self.refusals.policy = raft.view().failover.on_no_quorum;
     }
 
     /// During an outage, closes a connection that has just named its library, if that library fails over only
     /// after a failed handshake.
-    pub(crate) fn refuse_reconnection(&mut self, connection: ConnectionId) {
+    pub(crate) fn refuse_reconnection(&mut self, raft: &MultiRaft, connection: ConnectionId) {
         let must_fail = |client: &Client| match client.keeps_its_map() {
-            true => self.connections.refusals.refuses_handshakes,
-            false => client.trusts_a_handshake() && self.raft.outage().is_some(),
+            true => self.refusals.refuses_handshakes,
+            false => client.trusts_a_handshake() && raft.outage().is_some(),
         };
-        let is_refused = self
-            .connections
-            .at(connection)
-            .is_some_and(|client| must_fail(client) && self.fails_over(client));
-        if let Some(client) =
-            self.connections.get(connection).filter(|client| is_refused && !client.assembling)
-        {
+        let is_refused =
+            self.at(connection).is_some_and(|client| must_fail(client) && self.fails_over(raft, client));
+        if let Some(client) = self.get(connection).filter(|client| is_refused && !client.assembling) {
             client.disconnect_at(client.pending());
         }
     }
 
     /// Schedules the closing of refused connections whose commands are all answered.
-    pub(crate) fn schedule_refused_clients(&mut self) {
-        if self.connections.refusals.refused.is_empty() {
+    pub(crate) fn schedule_refused_clients(&mut self, env: &Env, raft: &MultiRaft) {
+        if self.refusals.refused.is_empty() {
             return;
         }
-        for id in std::mem::take(&mut self.connections.refusals.refused) {
-            let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
+        for id in std::mem::take(&mut self.refusals.refused) {
+            let client = self.find(id).and_then(|connection| self.at(connection));
             let Some(client) =
-                client.filter(|client| self.raft.outage().is_some() && self.fails_over(client))
+                client.filter(|client| raft.outage().is_some() && self.fails_over(raft, client))
             else {
                 continue;
             };
             if client.pending() > 0 || client.is_suspended() || client.throttled {
-                self.connections.refusals.refused.insert(id);
+                self.refusals.refused.insert(id);
             } else {
-                self.connections.refusals.close_at.insert(id, self.env.now() + CLOSE_DELAY);
+                self.refusals.close_at.insert(id, env.now() + CLOSE_DELAY);
             }
         }
     }
 
+    fn fails_over(&self, raft: &MultiRaft, client: &Client) -> bool {
+        let reconnects = match self.refusals.policy {
+            OnNoQuorum::Auto => !client.library.0.is_empty(),
+            OnNoQuorum::Disconnect => true,
+            OnNoQuorum::Error => false,
+        };
+        reconnects && needs_quorum(raft, client)
+    }
+}
+
+impl Frontend<'_> {
     /// Closes the refused connections that are due, and ends the waits of clients that could fail over.
     pub(crate) fn tick_outage(&mut self) {
         self.connections.refusals.refuses_handshakes &= self.raft.outage().is_some();
         let now = self.env.now();
         let due = self.connections.refusals.close_at.extract_if(.., |_, at| *at <= now);
         for (id, _) in due.collect::<Vec<_>>() {
-            self.connections.find(id).into_iter().for_each(|connection| self.close_after_reply(connection));
+            self.connections
+                .find(id)
+                .into_iter()
+                .for_each(|connection| self.invalidator().close_after_reply(connection));
         }
         // After this grace period, the commands that certainly weren't executed have already got NOQUORUM.
         let grace = self.env.silence_timeout();
@@ -138,20 +144,11 @@ impl Frontend<'_> {
         let waiting = self.connections.iter().filter(|client| {
             (client.pending() > 0 || client.subscribed)
                 && now.since(client.last_command_at) >= grace
-                && self.fails_over(client)
+                && self.connections.fails_over(self.raft, client)
         });
         for id in waiting.map(|client| client.id).collect::<Vec<_>>() {
             self.end_wait(id, outage);
         }
-    }
-
-    fn fails_over(&self, client: &Client) -> bool {
-        let reconnects = match self.connections.refusals.policy {
-            OnNoQuorum::Auto => !client.library.0.is_empty(),
-            OnNoQuorum::Disconnect => true,
-            OnNoQuorum::Error => false,
-        };
-        reconnects && self.needs_quorum(client)
     }
 
     /// Fails a client's commands in flight now, with the errors that they would get at their timeout.
@@ -161,7 +158,7 @@ impl Frontend<'_> {
         let no_quorum = RequestError::NoQuorum(outage.shard);
         if client.subscribed && self.connections.refusals.policy == OnNoQuorum::Disconnect {
             // A subscriber misses the other nodes' messages, and sends no command that could fail.
-            return self.close_after_reply(connection);
+            return self.invalidator().close_after_reply(connection);
         }
         let is_blocked = self.state.blocked.is_blocked(id);
         let mut replies = Vec::new();
@@ -178,6 +175,6 @@ impl Frontend<'_> {
         for (ticket, reply) in replies {
             self.connections.reply(ticket, &reply);
         }
-        self.refuse_blocked_client(id, no_quorum.to_resp());
+        self.blocking().refuse_blocked_client(id, no_quorum.to_resp());
     }
 }

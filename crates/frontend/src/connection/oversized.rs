@@ -2,10 +2,12 @@
 //! length, and discards the rest of the request as it arrives, so the node never holds the request. If very
 //! many large requests or queued transactions arrive at once, some are discarded in the same way.
 
-use super::Client;
-use crate::frontend::Frontend;
+use super::{Admitter, Client, Connections};
+use crate::multi::uses_available_database;
 use base::meter::{Overdraft, request_bytes_max};
+use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
 
@@ -28,11 +30,13 @@ impl Client {
     }
 }
 
-impl Frontend<'_> {
+impl Connections {
     /// Fails if a request with this many bytes and arguments is too large for any node that may handle it.
     #[inline]
     pub(crate) fn check_request_size(
         &self,
+        env: &Env,
+        raft: &MultiRaft,
         connection: ConnectionId,
         bytes: usize,
         arguments: usize,
@@ -40,21 +44,22 @@ impl Frontend<'_> {
         if bytes + arguments * MERGED_ARGUMENT_BYTES <= SMALL_BYTES_MAX {
             return Ok(());
         }
-        let has_delta = self.connections.at(connection).is_some_and(|it| self.uses_available_database(it));
+        let has_delta = self.at(connection).is_some_and(|it| uses_available_database(raft, it));
         let (argument_bytes, parts) = match has_delta {
-            true => (MERGED_ARGUMENT_BYTES, self.env.available_write_parts()),
+            true => (MERGED_ARGUMENT_BYTES, env.available_write_parts()),
             false => (ARGUMENT_BYTES, 1),
         };
         let needed_bytes = bytes + arguments * argument_bytes;
-        let allowance =
-            (needed_bytes > SMALL_BYTES_MAX).then(|| self.raft.least_allowance(self.env)).flatten();
+        let allowance = (needed_bytes > SMALL_BYTES_MAX).then(|| raft.least_allowance(env)).flatten();
         let allowed_bytes = allowance.map(|allowance| request_bytes_max(allowance) / parts);
         match allowed_bytes.filter(|allowed_bytes| needed_bytes > *allowed_bytes) {
             Some(allowed_bytes) => Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes })),
             None => Ok(()),
         }
     }
+}
 
+impl Admitter<'_> {
     /// Rejects a complete command of this many `bytes` if it is too large. Returns whether it did.
     #[inline]
     pub(super) fn reject_if_oversized(
@@ -63,7 +68,11 @@ impl Frontend<'_> {
         args: &[&[u8]],
         bytes: usize,
     ) -> bool {
-        let Err(error) = self.check_request_size(connection, bytes, args.len()) else { return false };
+        let Err(error) =
+            self.connections.check_request_size(self.env, self.raft, connection, bytes, args.len())
+        else {
+            return false;
+        };
         self.reject_oversized(connection, args.first().copied(), error);
         self.connections.get(connection).into_iter().for_each(|client| client.consume_failure(bytes));
         true
@@ -79,7 +88,13 @@ impl Frontend<'_> {
         input: &[u8],
         needed: usize,
     ) -> bool {
-        let Err(error) = self.check_request_size(connection, input.len() + needed, reader.len()) else {
+        let Err(error) = self.connections.check_request_size(
+            self.env,
+            self.raft,
+            connection,
+            input.len() + needed,
+            reader.len(),
+        ) else {
             return false;
         };
         self.discard_request(connection, reader, input, error)
@@ -149,7 +164,7 @@ impl Frontend<'_> {
         error: impl std::fmt::Display,
     ) {
         self.connections.get(connection).into_iter().for_each(|client| client.begin_command(false));
-        self.reject_command(connection, name.as_slice(), error);
+        self.connections.reject_command(self.env, connection, name.as_slice(), error);
         self.connections.command_done(connection);
     }
 }

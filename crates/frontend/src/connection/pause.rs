@@ -3,12 +3,15 @@
 //! A pause is local to the node: other nodes' clients continue, and their writes are visible here. During a
 //! pause, the shards that this node leads remove no keys on their own.
 
-use crate::frontend::Frontend;
+use super::Connections;
 use base::{Duration, Time};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
+use coordinator::Coordinator;
+use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use std::collections::BTreeSet;
 
 /// The state of CLIENT PAUSE, and the clients that wait for the end of the pause.
@@ -48,68 +51,72 @@ impl Pause {
         self.until = Some(self.until.map_or(until, |before| before.max(until)));
         self.all |= all;
     }
-}
 
-impl Frontend<'_> {
     /// True if a command must wait for the pause to end. The command is then parsed again.
-    pub(crate) fn must_pause(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
+    pub(crate) fn must_pause(
+        &mut self,
+        connections: &mut Connections,
+        raft: &MultiRaft,
+        coordinator: &mut Coordinator,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> bool {
+        let Some(client) = connections.get(connection) else { return false };
         let id = client.id;
         let changes = match spec.id {
             id::EXEC => {
                 let commands = client.transaction.commands().to_vec();
-                commands.iter().any(|(spec, args)| self.may_replicate(spec, args))
+                commands.iter().any(|(spec, args)| may_replicate(raft, coordinator, spec, args))
             }
             _ if spec.scope == Scope::Script => {
                 let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-                self.may_replicate(spec, &args)
+                may_replicate(raft, coordinator, spec, &args)
             }
-            _ => self.may_replicate(spec, &[]),
+            _ => may_replicate(raft, coordinator, spec, &[]),
         };
-        if !self.state.pause.all && !changes {
+        if !self.all && !changes {
             return false;
         }
-        self.connections.suspend(connection);
-        self.state.pause.waiting.insert(id);
+        connections.suspend(connection);
+        self.waiting.insert(id);
         true
     }
 
-    /// True if CLIENT PAUSE WRITE delays the command. As in Redis, it delays the commands that may be
-    /// propagated to replicas, including scripts that aren't declared read-only.
-    fn may_replicate(&mut self, spec: &Spec, args: &[Bytes]) -> bool {
-        match spec.scope {
-            Scope::Script if spec.is_readonly() => false,
-            Scope::Script => {
-                self.coordinator.resolve_script(self.raft, spec, args).is_ok_and(|code| !code.is_read_only)
-            }
-            _ => spec.is_write() || spec.is_publish() || spec.id == id::PFCOUNT,
-        }
-    }
-
     /// CLIENT PAUSE.
-    pub(crate) fn pause_clients(&mut self, millis: u64, all: bool) {
-        self.state.pause.begin(self.env.now() + Duration::from_millis(millis), all);
-        self.raft.set_expiry_paused(true);
+    pub(crate) fn pause_clients(&mut self, env: &Env, raft: &mut MultiRaft, millis: u64, all: bool) {
+        self.begin(env.now() + Duration::from_millis(millis), all);
+        raft.set_expiry_paused(true);
     }
 
     /// Ends the pause, by CLIENT UNPAUSE or timeout, and resumes the waiting clients.
-    pub(crate) fn end_pause(&mut self) {
-        let now = self.env.now();
-        self.raft.set_expiry_paused(false);
-        for id in std::mem::take(&mut self.state.pause).waiting {
-            let Some(connection) = self.connections.find(id) else { continue };
-            if let Some(client) = self.connections.get(connection) {
+    pub(crate) fn end_pause(&mut self, connections: &mut Connections, env: &Env, raft: &mut MultiRaft) {
+        let now = env.now();
+        raft.set_expiry_paused(false);
+        for id in std::mem::take(&mut *self).waiting {
+            let Some(connection) = connections.find(id) else { continue };
+            if let Some(client) = connections.get(connection) {
                 // The pause doesn't count towards the command's latency or timeout.
                 client.arrived = now;
             }
-            self.connections.resume(connection);
+            connections.resume(connection);
         }
     }
 
     /// Ends a pause that has expired.
-    pub(crate) fn tick_pause(&mut self) {
-        if self.state.pause.until.is_some_and(|until| until <= self.env.now()) {
-            self.end_pause();
+    pub(crate) fn tick(&mut self, connections: &mut Connections, env: &Env, raft: &mut MultiRaft) {
+        if self.until.is_some_and(|until| until <= env.now()) {
+            self.end_pause(connections, env, raft);
         }
+    }
+}
+
+/// True if CLIENT PAUSE WRITE delays the command. As in Redis, it delays the commands that may be
+/// propagated to replicas, including scripts that aren't declared read-only.
+fn may_replicate(raft: &MultiRaft, coordinator: &mut Coordinator, spec: &Spec, args: &[Bytes]) -> bool {
+    match spec.scope {
+        Scope::Script if spec.is_readonly() => false,
+        Scope::Script => coordinator.resolve_script(raft, spec, args).is_ok_and(|code| !code.is_read_only),
+        _ => spec.is_write() || spec.is_publish() || spec.id == id::PFCOUNT,
     }
 }

@@ -11,7 +11,7 @@
 //! pending commands have the same mapping epoch, and the same database unless they succeed or fail together.
 
 use super::memory_backoff::MemoryBackoff;
-use super::{Batch, Client, QueuedReply, ReplyMode, ReplyState};
+use super::{Batch, Client, Connections, QueuedReply, ReplyMode, ReplyState};
 use crate::frontend::Frontend;
 use crate::multi::KeptTransaction;
 use crate::swap::selection::Selection;
@@ -20,6 +20,7 @@ use base::{DatabaseId, DatabaseIndex, Duration, MappingEpoch, Time};
 use bytes::Bytes;
 use command::{Flags, Scope, Spec, id};
 use env::request::{ConnectionId, ReplyTicket};
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Args;
 use std::collections::{BTreeMap, VecDeque};
@@ -280,17 +281,17 @@ impl Client {
     }
 }
 
-impl Frontend<'_> {
+impl Connections {
     /// Records the mapping epoch and the database of a command. Returns false instead if the command must
     /// wait for the pending commands, which could otherwise no longer be repeated safely.
     #[inline]
-    pub(crate) fn record_route(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        let Some(client) = self.connections.get(connection) else { return true };
+    pub(crate) fn record_route(&mut self, raft: &MultiRaft, connection: ConnectionId, spec: &Spec) -> bool {
+        let Some(client) = self.get(connection) else { return true };
         if spec.scope == Scope::Connection && !matches!(spec.id, id::EXEC | id::WATCH) {
             // A repeated command runs with the connection's current user and protocol, so neither may change.
             return client.pending() == 0 || !matches!(spec.id, id::AUTH | id::HELLO | id::RESET);
         }
-        let route = (self.raft.view().swaps.epoch(), self.raft.database(client.database()));
+        let route = (raft.view().swaps.epoch(), raft.database(client.database()));
         if client.pending() > 0 {
             let are_separate = matches!(client.batch(), None | Some(Batch::Reads(_)));
             let may_block =
@@ -309,12 +310,14 @@ impl Frontend<'_> {
     #[inline]
     pub(crate) fn prevent_reroute(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         if reply.starts_with(b"-TRYAGAIN")
-            && let Some(client) = self.connections.of(ticket)
+            && let Some(client) = self.of(ticket)
         {
             client.reroute.kept.retain(|kept| kept.sequence != ticket.sequence());
         }
     }
+}
 
+impl Frontend<'_> {
     /// Dispatches a connection's rejected commands again. Returns whether all have been dealt with.
     #[inline]
     pub(super) fn reroute_commands(&mut self, connection: ConnectionId) -> bool {
@@ -355,7 +358,7 @@ impl Frontend<'_> {
             (client.arrived, client.held_since) = (since, Some(since));
             return true;
         }
-        if self.hold_for_swap(connection, since) {
+        if self.swapper().hold_for_swap(connection, since) {
             return false;
         }
         let Some(client) = self.connections.get(connection) else { return false };
@@ -407,10 +410,10 @@ impl Frontend<'_> {
         let args: Args<'_> = std::iter::from_fn(|| slice(&mut rest).ok()).collect();
         // CLIENT CACHING is meant for a command that hasn't been parsed yet.
         let caching = self.state.tracking.of_mut(id).is_some_and(|it| std::mem::take(&mut it.caching));
-        let is_taken =
-            self.admit_repeated(connection, &args) && self.process_command(connection, &args, has_more);
+        let is_taken = self.admitter().admit_repeated(connection, &args)
+            && self.process_command(connection, &args, has_more);
         if is_taken {
-            self.reserve_repeated(connection, &args);
+            self.admitter().reserve_repeated(connection, &args);
         }
         self.state.tracking.of_mut(id).into_iter().for_each(|it| it.caching = caching);
         let counted = &mut self.env.counters_mut().commands;

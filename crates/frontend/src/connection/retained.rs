@@ -2,7 +2,7 @@
 //! while a node is close to its memory cap. No budget covers this state, so the resident memory is its only
 //! limit (`docs/decisions/0060-memory.md`).
 
-use crate::frontend::Frontend;
+use super::Admitter;
 use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 
@@ -19,7 +19,7 @@ const REPLACED_BYTES_MAX: usize = 4 << 10;
 const NO_ROOM: &str = "OOM not executed: a node is close to its memory cap, and has no room for what this command \
                        would keep. End watches and subscriptions, delete keys, or raise the cap";
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// Refuses a command if there is no room for the state that it would retain. Returns true if refused.
     #[inline]
     pub(crate) fn refuse_if_retaining(
@@ -64,7 +64,7 @@ impl Frontend<'_> {
         }
         base::mark!("retaining_command_refused");
         self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
-        self.reply_error(connection, NO_ROOM);
+        self.connections.reply_error(connection, NO_ROOM);
         true
     }
 }

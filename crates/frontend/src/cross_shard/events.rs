@@ -1,5 +1,6 @@
 //! Hands the coordinator's results to the features that wait for them.
 
+use crate::diagnostics::slowlog::is_slow;
 use crate::frontend::Frontend;
 use coordinator::event::Event;
 use coordinator::optimistic::OccOwner;
@@ -21,7 +22,9 @@ impl Frontend<'_> {
             Event::Committed(committed) => {
                 committed.for_each(|owner, replies| self.reply_to_commit(owner, replies))
             }
-            Event::ShardsRead { scatter_id, result } => self.handle_scatter_parts(scatter_id, result),
+            Event::ShardsRead { scatter_id, result } => {
+                self.scatterer().handle_scatter_parts(scatter_id, result)
+            }
             Event::SearchCut { search_id, result } => self.handle_search_cut(search_id, result),
             Event::Frozen { export_id, result: Ok(ticket) } => {
                 self.exporter().handle_barrier_held(export_id, ticket)
@@ -31,15 +34,22 @@ impl Frontend<'_> {
             }
             Event::Executed { owner, request, since, result } => {
                 if let (OccOwner::Client(ticket), Some(request)) = (owner, request)
-                    && self.is_slow(self.env.now().since(since))
+                    && is_slow(self.env, self.env.now().since(since))
                 {
-                    self.record_slow_reply(ticket, since, request.spec, &args_of(&request.args));
+                    self.state.slow_log.record_slow_reply(
+                        self.connections,
+                        self.env,
+                        ticket,
+                        since,
+                        request.spec,
+                        &args_of(&request.args),
+                    );
                 }
                 self.handle_executed(owner, result);
             }
             Event::PipelineExecuted(pipeline, results) => self.finish_optimistic_pipeline(*pipeline, results),
             Event::ScriptAccesses { client, read, written } => {
-                self.track_script_accesses(client, read, written)
+                self.invalidator().track_script_accesses(client, read, written)
             }
             Event::Question { id, args, protocol } => self.handle_script_question(id, &args, protocol),
             Event::ScriptEffects(effects) => self.emit_script_effects(None, *effects),
@@ -51,7 +61,7 @@ impl Frontend<'_> {
             (OccOwner::Client(ticket), Ok(results)) => {
                 let none = StepResult::default();
                 let StepResult { reply, effects, .. } = results.first().unwrap_or(&none);
-                self.reply_executed(ticket, reply, &effects.flushed);
+                self.flusher().reply_executed(ticket, reply, &effects.flushed);
                 ticket
             }
             (OccOwner::Client(ticket), Err(error)) => {
@@ -61,10 +71,10 @@ impl Frontend<'_> {
             (OccOwner::Blocked { id, .. }, Ok(results)) => {
                 let StepResult { reply, expiries, .. } = results.pop().unwrap_or_default();
                 self.state.blocked.set_expiries(id, expiries);
-                return self.handle_attempt_result(id, Ok(reply.into()));
+                return self.blocking().handle_attempt_result(id, Ok(reply.into()));
             }
             (OccOwner::Blocked { id, .. }, Err(error)) => {
-                return self.handle_attempt_result(id, Err(error.clone()));
+                return self.blocking().handle_attempt_result(id, Err(error.clone()));
             }
         };
         // Effects follow the reply, as in Redis. The client may receive messages that it has published.

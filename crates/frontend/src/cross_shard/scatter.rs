@@ -5,9 +5,15 @@
 //! ordinary read of one group, with the usual leader lookup and retries. The other commands read or change
 //! all shards atomically, through the coordinator.
 
-use crate::catalog_change::not_empty_error;
-use crate::connection::reply::CommandResult;
-use crate::frontend::Frontend;
+use crate::catalog_change::{CatalogChanger, CatalogChanges, not_empty_error};
+use crate::connection::Connections;
+use crate::connection::reply::{CommandResult, Reply};
+use crate::databases::needs_quorum;
+use crate::diagnostics::slowlog::SlowLog;
+use crate::flushes::{Flusher, Flushes};
+use crate::indexes::may_have_indexes;
+use crate::operation_ids::OperationIds;
+use crate::swap::Swaps;
 use base::codec::{Decode, DecodeError};
 use base::database::ScanPosition;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Slot};
@@ -17,14 +23,16 @@ use catalog::settings::failover::ClusterEmulation;
 use catalog::state::databases::is_consistent;
 use command::scatter::slot_stats::SlotStats;
 use command::scatter::slots::{SlotScan, cluster_cursor, has_slots_option};
-use command::{Dialect, id};
-use command::{Spec, scatter};
+use command::{Dialect, Spec, id, scatter};
+use coordinator::Coordinator;
 use coordinator::commit::CommitOwner;
+use coordinator::commit::flush_marks::add_flush_marks;
 use coordinator::merge::reply_of_parts;
-use coordinator::split::next_reply;
-use env::Io;
+use coordinator::split::{Merge, next_reply};
 use env::request::{ConnectionId, ReplyTicket, Request, Waiter};
 use env::trace::TraceKey;
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
@@ -100,21 +108,36 @@ struct Scanning {
     is_cluster_scan: bool,
 }
 
-impl Frontend<'_> {
+/// A handle that runs the scatter-gather commands.
+#[derive(Debug)]
+pub struct Scatterer<'a> {
+    pub(crate) scatter: &'a mut Scatters,
+    pub(crate) swaps: &'a Swaps,
+    pub(crate) catalog_changes: &'a mut CatalogChanges,
+    pub(crate) flushes: &'a mut Flushes,
+    pub(crate) slow_log: &'a mut SlowLog,
+    pub(crate) operation_ids: &'a mut OperationIds,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+}
+
+impl Scatterer<'_> {
     /// Begins a command over all shards.
     pub(crate) fn scatter(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         let shards = match self.own_shards(connection, spec, args) {
             Ok(shards) => shards,
-            Err(error) => return self.reply(connection, |reply| reply.raw(&error.to_resp())),
+            Err(error) => return self.reply(connection).with(|reply| reply.raw(&error.to_resp())),
         };
         if spec.id == id::SCAN {
             return match SlotScan::parse(args) {
                 Ok(scan) => self.begin_scan(connection, scan, shards, false),
-                Err(error) => self.reply_error(connection, error),
+                Err(error) => self.connections.reply_error(connection, error),
             };
         }
         if let Err(error) = check_args(spec, args) {
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
             return;
         }
         if let Some(scatter) = self.begin_scatter(connection, spec, args, Stage::All) {
@@ -134,7 +157,7 @@ impl Frontend<'_> {
         let is_limited = self.raft.view().failover.emulation == ClusterEmulation::Yes
             && matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN | id::CLUSTER_SLOT_STATS)
             && !has_slots_option(args)
-            && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
+            && self.connections.at(connection).is_some_and(|client| needs_quorum(self.raft, client));
         if !is_limited {
             return Ok(None);
         }
@@ -149,14 +172,6 @@ impl Frontend<'_> {
             }
         }
         Ok(Some(shards))
-    }
-
-    /// The first scan position at or after `from` that lies in one of `shards` (`None` means all).
-    fn next_in(&self, shards: Option<&[GroupId]>, from: Option<ScanPosition>) -> Option<ScanPosition> {
-        let view = self.raft.view();
-        let mut positions =
-            std::iter::successors(from, |at| view.first_slot_after(view.slots.group_of(at.slot)));
-        positions.find(|at| shards.is_none_or(|shards| shards.contains(&view.slots.group_of(at.slot))))
     }
 
     /// Begins a CLUSTERSCAN.
@@ -176,26 +191,14 @@ impl Frontend<'_> {
         let scan = scatter::Scan::parse(&args).expect("the arguments were checked");
         let (first, wanted) =
             (ScanPosition { slot: *slots.start(), hash: 0 }, scan.count.min(scatter::SCAN_COUNT_MAX));
-        let Some(from) = self.next_in(shards.as_deref(), Some(scan.cursor.position())) else {
-            return self.reply(connection, |reply| scatter::reply_page(reply, None, &[]));
+        let Some(from) = next_in(self.raft, shards.as_deref(), Some(scan.cursor.position())) else {
+            return self.reply(connection).with(|reply| scatter::reply_page(reply, None, &[]));
         };
         let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, shards, is_cluster_scan });
         let spec = command::lookup(b"scan").expect("SCAN is in the table");
         let Some(scatter) = self.begin_scatter(connection, spec, &args, stage) else { return };
-        let has_slots = self.state.scatter.active.get(&scatter).is_some_and(Scatter::has_slots);
+        let has_slots = self.scatter.active.get(&scatter).is_some_and(Scatter::has_slots);
         self.request_scan_page(scatter, if has_slots { from.max(first) } else { from });
-    }
-
-    fn write_scan_reply(&self, scanning: &Scanning, next: Option<ScanPosition>, to: &mut Writer<'_>) {
-        let Some(next) = next.filter(|_| scanning.is_cluster_scan) else {
-            return scatter::reply_page(to, next, &scanning.keys);
-        };
-        let slots = &self.raft.view().slots;
-        to.array(2);
-        to.text(&cluster_cursor(scatter::Cursor::for_client(next), |slot| {
-            slots.group_of(slot) == slots.group_of(next.slot)
-        }));
-        scatter::reply_keys(to, &scanning.keys);
     }
 
     /// Begins a scan of one hash slot in the client's database. `wanted` is the number of keys to return, or
@@ -207,7 +210,7 @@ impl Frontend<'_> {
         let args: [&[u8]; 4] = [b"scan", b"0", b"count", page.as_bytes()];
         let stage = Stage::OfSlot { slot: of, keys: BTreeSet::new(), wanted };
         if let Some(scatter) = self.begin_scatter(connection, spec, &args, stage) {
-            let slot = if self.state.scatter.active.get(&scatter).is_some_and(Scatter::has_slots) {
+            let slot = if self.scatter.active.get(&scatter).is_some_and(Scatter::has_slots) {
                 of
             } else {
                 Slot::of_hash(0)
@@ -224,11 +227,11 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> CommandResult {
         let request = SlotStats::parse(args).map_err(|error| error.text().into_owned())?;
-        if !self.connections.at(connection).is_some_and(|client| self.needs_quorum(client)) {
+        if !self.connections.at(connection).is_some_and(|client| needs_quorum(self.raft, client)) {
             return Err("ERR only a consistent database keeps its keys by slot".into());
         }
         match self.own_shards(connection, spec, args) {
-            Err(error) => self.reply(connection, |reply| reply.raw(&error.to_resp())),
+            Err(error) => self.reply(connection).with(|reply| reply.raw(&error.to_resp())),
             Ok(shards) => {
                 let shards = shards.unwrap_or_else(|| self.raft.view().shards.clone());
                 let stage = Stage::CountingSlots(request, shards.clone());
@@ -266,12 +269,12 @@ impl Frontend<'_> {
         let (index, protocol) = (client.database(), client.protocol());
         let Some(database) = self.raft.database(index) else {
             let why = self.raft.missing_database_error(index);
-            self.reply_error(connection, why);
+            self.connections.reply_error(connection, why);
             return None;
         };
         let ticket = self.connections.ticket(connection, None);
         if spec.is_write() {
-            self.begin_flush(ticket, database);
+            self.flushes.begin_flush(ticket, database);
         }
         // Later commands wait for a command over all shards.
         self.connections.suspend(connection);
@@ -287,7 +290,7 @@ impl Frontend<'_> {
         database: DatabaseId,
         stage: Stage,
     ) -> u64 {
-        let id = self.state.next_operation_id();
+        let id = self.operation_ids.allocate();
         if self.env.tracer().is_on() {
             self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
         }
@@ -295,11 +298,11 @@ impl Frontend<'_> {
         // FLUSHALL and the check for an empty database don't depend on the mapping of database numbers.
         let epoch = match spec.id == id::FLUSHALL || matches!(stage, Stage::CheckingEmpty(..)) {
             true => base::MappingEpoch::ANY,
-            false => self.client_epoch(ticket.connection(), database),
+            false => self.swaps.client_epoch(self.connections, self.raft, ticket.connection(), database),
         };
         let scatter =
             Scatter { ticket, protocol, spec, database, epoch, args, waiting, parts, failed, stage };
-        self.state.scatter.active.insert(id, scatter);
+        self.scatter.active.insert(id, scatter);
         id
     }
 
@@ -327,19 +330,21 @@ impl Frontend<'_> {
             Some(error) if error == RequestError::DatabaseGone.to_resp() => {
                 let error =
                     format!("-TRYAGAIN not executed: database {} is being dropped or replaced\r\n", index.0);
-                self.reply_to_catalog_change(ticket, error.as_bytes());
+                self.changer().reply_to_catalog_change(ticket, error.as_bytes());
             }
-            Some(error) => self.reply_to_catalog_change(ticket, &error),
-            None if parts.into_values().all(is_empty) => self.change_catalog_for(ticket, &change, None),
-            None => {
-                self.reply_to_catalog_change(ticket, format!("-{}\r\n", not_empty_error(index)).as_bytes())
+            Some(error) => self.changer().reply_to_catalog_change(ticket, &error),
+            None if parts.into_values().all(is_empty) => {
+                self.changer().change_catalog_for(ticket, &change, None)
             }
+            None => self
+                .changer()
+                .reply_to_catalog_change(ticket, format!("-{}\r\n", not_empty_error(index)).as_bytes()),
         }
     }
 
     /// Requests the parts from `shards`, or from all groups of the database.
     fn plan_scatter(&mut self, id: u64, shards: Option<Vec<GroupId>>) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         let groups = shards.unwrap_or_else(|| self.raft.view().groups_of(scatter.database));
         if groups.is_empty() {
             return self.merge_scatter(id, GroupId::META);
@@ -352,16 +357,17 @@ impl Frontend<'_> {
         scatter.waiting = groups.len() * databases.len();
         let Scatter { ticket, spec, database, epoch, protocol, .. } = *scatter;
         let args = scatter.args.clone();
-        let has_indexes = || is_consistent(database) && databases.iter().any(|it| self.may_have_indexes(*it));
+        let has_indexes =
+            || is_consistent(database) && databases.iter().any(|it| may_have_indexes(self.raft, *it));
         if spec.is_write() && (groups.len() > 1 || has_indexes()) {
             // Only a transaction is atomic across shards, and only a transaction can carry flush marks.
-            self.state.scatter.active.remove(&id);
+            self.scatter.active.remove(&id);
             let args = args.iter().map(|arg| &arg[..]).collect();
             let invocation =
                 Invocation { spec, database, target: None, epoch, protocol, dialect: Dialect::Redis7, args };
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
-        let Some(scatter) = self.state.scatter.active.get(&id) else { return };
+        let Some(scatter) = self.scatter.active.get(&id) else { return };
         // A split may have moved keys, and only a transaction can check that a shard still has its slots.
         let may_have_moved = scatter.has_slots() && self.raft.view().slots.has_splits();
         let is_atomic = match scatter.stage {
@@ -412,7 +418,7 @@ impl Frontend<'_> {
     }
 
     fn request_scatter_part(&mut self, scatter: u64, group: GroupId, invocation: &Invocation<'_>) {
-        let since = self.state.scatter.active.get(&scatter).map_or(self.env.now(), Scatter::since);
+        let since = self.scatter.active.get(&scatter).map_or(self.env.now(), Scatter::since);
         let waiter = Waiter::Scatter { id: scatter, group, since };
         let mut bytes = Vec::new();
         if invocation.spec.is_write() {
@@ -425,7 +431,7 @@ impl Frontend<'_> {
     }
 
     fn request_scan_page(&mut self, id: u64, from: ScanPosition) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         let group = self.raft.view().local_group_of(scatter.database);
         let group = group.unwrap_or_else(|| self.raft.view().slots.group_of(from.slot));
         scatter.waiting = 1;
@@ -443,7 +449,7 @@ impl Frontend<'_> {
 
     /// Handles one shard's result. An error fails the whole command.
     pub fn handle_scatter_part(&mut self, id: u64, group: GroupId, part: Result<Bytes, RequestError>) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         scatter.waiting = scatter.waiting.saturating_sub(1);
         match part {
             Err(error) => {
@@ -469,7 +475,7 @@ impl Frontend<'_> {
         id: u64,
         parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     ) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         let reply =
             |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
         match parts {
@@ -480,7 +486,7 @@ impl Frontend<'_> {
     }
 
     fn merge_scatter(&mut self, id: u64, last: GroupId) {
-        let Some(mut scatter) = self.state.scatter.active.remove(&id) else { return };
+        let Some(mut scatter) = self.scatter.active.remove(&id) else { return };
         if matches!(scatter.stage, Stage::CheckingEmpty(..)) {
             return self.finish_empty_check(scatter);
         }
@@ -517,14 +523,14 @@ impl Frontend<'_> {
                 // At the end of this shard, the scan continues at the next slot of another shard.
                 let after = self.raft.view().first_slot_after(last);
                 let (next, is_shard_done) = (page.next.or(after), page.next.is_none() || page.next == after);
-                let next = self.next_in(scanning.shards.as_deref(), next);
+                let next = next_in(self.raft, scanning.shards.as_deref(), next);
                 match next.filter(|next| !has_slots || next.slot <= *scanning.slots.end()) {
                     Some(next) if scanning.keys.len() < scanning.wanted && is_shard_done => {
-                        self.state.scatter.active.insert(id, scatter);
+                        self.scatter.active.insert(id, scatter);
                         self.request_scan_page(id, next);
                         return;
                     }
-                    next => self.write_scan_reply(scanning, next, &mut writer),
+                    next => write_scan_reply(self.raft, scanning, next, &mut writer),
                 }
             }
             Stage::OfSlot { slot, keys, wanted } => {
@@ -534,7 +540,7 @@ impl Frontend<'_> {
                 let is_wanted = wanted.is_none_or(|most| keys.len() < most);
                 let more = page.next.filter(|next| is_wanted && (next.slot == *slot || !has_slots));
                 if let Some(next) = more {
-                    self.state.scatter.active.insert(id, scatter);
+                    self.scatter.active.insert(id, scatter);
                     self.request_scan_page(id, next);
                     return;
                 }
@@ -555,9 +561,78 @@ impl Frontend<'_> {
 
     /// Replies to the client. The slow log gets one entry for the command, however many pages it took.
     fn finish_scatter(&mut self, scatter: &Scatter, reply: &[u8]) {
-        self.record_slow_reply(scatter.ticket, scatter.since(), scatter.spec, &args_of(&scatter.args));
-        self.reply_after_flush(scatter.ticket, scatter.spec, reply);
+        self.slow_log.record_slow_reply(
+            self.connections,
+            self.env,
+            scatter.ticket,
+            scatter.since(),
+            scatter.spec,
+            &args_of(&scatter.args),
+        );
+        self.flusher().reply_after_flush(scatter.ticket, scatter.spec, reply);
     }
+
+    /// Executes a command atomically on every shard, once for each of `databases`.
+    fn commit_on_all_shards(
+        &mut self,
+        ticket: ReplyTicket,
+        invocation: &Invocation<'_>,
+        databases: &[base::DatabaseId],
+    ) {
+        let mut parts: BTreeMap<GroupId, Transaction<'_>> = BTreeMap::new();
+        let mut groups = Vec::new();
+        for group in self.raft.view().groups_of(invocation.database) {
+            for database in databases {
+                let part = Invocation { database: *database, ..invocation.clone() };
+                parts.entry(group).or_default().commands.push(part);
+                groups.push(group);
+            }
+        }
+        shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
+        add_flush_marks(self.env, self.raft, &mut parts);
+        let Invocation { spec, protocol, .. } = *invocation;
+        let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: Merge::Same };
+        self.coordinator.commit_parts(
+            &mut Io::new(self.env, self.connections),
+            self.raft,
+            owner,
+            ticket.since(),
+            parts,
+        );
+    }
+
+    fn changer(&mut self) -> CatalogChanger<'_> {
+        let Self { catalog_changes, slow_log, connections, env, raft, .. } = self;
+        CatalogChanger { catalog_changes, slow_log, connections, env, raft }
+    }
+
+    fn flusher(&mut self) -> Flusher<'_> {
+        let Self { flushes, catalog_changes, slow_log, connections, env, raft, .. } = self;
+        Flusher { flushes, catalog_changes, slow_log, connections, env, raft }
+    }
+
+    fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
+        Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
+    }
+}
+
+/// The first scan position at or after `from` that lies in one of `shards` (`None` means all).
+fn next_in(raft: &MultiRaft, shards: Option<&[GroupId]>, from: Option<ScanPosition>) -> Option<ScanPosition> {
+    let view = raft.view();
+    let mut positions = std::iter::successors(from, |at| view.first_slot_after(view.slots.group_of(at.slot)));
+    positions.find(|at| shards.is_none_or(|shards| shards.contains(&view.slots.group_of(at.slot))))
+}
+
+fn write_scan_reply(raft: &MultiRaft, scanning: &Scanning, next: Option<ScanPosition>, to: &mut Writer<'_>) {
+    let Some(next) = next.filter(|_| scanning.is_cluster_scan) else {
+        return scatter::reply_page(to, next, &scanning.keys);
+    };
+    let slots = &raft.view().slots;
+    to.array(2);
+    to.text(&cluster_cursor(scatter::Cursor::for_client(next), |slot| {
+        slots.group_of(slot) == slots.group_of(next.slot)
+    }));
+    scatter::reply_keys(to, &scanning.keys);
 }
 
 /// The shard that a SCAN's cursor points into, if its arguments are valid.

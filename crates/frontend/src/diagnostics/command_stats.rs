@@ -2,9 +2,10 @@
 //!
 //! Time advances only between inputs, so a command that is answered within one step has a latency of zero.
 
-use crate::frontend::Frontend;
+use crate::connection::Connections;
 use base::{Duration, UnixMillis};
 use command::{Flags, Spec, id};
+use env::Env;
 use env::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -201,11 +202,11 @@ impl CommandStats {
     }
 }
 
-impl Frontend<'_> {
+impl Connections {
     /// Records the duration of a disk sync.
-    pub fn record_fsync(&mut self, took: Duration) {
-        self.env.counters_mut().fsync_latency.record(took.as_micros() as u64);
-        self.connections.stats_mut().record_event("aof-fsync-always", took, self.env.wall());
+    pub fn record_fsync(&mut self, env: &mut Env, took: Duration) {
+        env.counters_mut().fsync_latency.record(took.as_micros() as u64);
+        self.stats_mut().record_event("aof-fsync-always", took, env.wall());
     }
 }
 

@@ -6,13 +6,17 @@
 //! its age. Peers' reports are spliced into the reply without being parsed.
 
 use super::key_counts::CountingCommand;
+use crate::connection::Connections;
+use crate::diagnostics::key_counts::key_report;
 use crate::frontend::Frontend;
 use base::{Duration, NodeId, Time};
 use bytes::Bytes;
 use catalog::Catalog;
+use env::Env;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::gather::{GatherRequest, Topic};
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use status::gather::{NodeReport, splice};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +59,38 @@ enum GatherCommand {
 /// Writes a reply from the nodes' reports, which are ordered by node id.
 pub(crate) type Merge = fn(&[Bytes], &mut Writer<'_>);
 
+impl Gathers {
+    /// Replies to SIHAI GATHER.
+    fn reply_with_spliced_reports(
+        &mut self,
+        connections: &mut Connections,
+        env: &Env,
+        raft: &MultiRaft,
+        gather: &Gather,
+    ) {
+        let fresh = gather.reports.iter().map(|(node, report)| (*node, (0, report)));
+        let mut reports: BTreeMap<NodeId, (u64, &Bytes)> = fresh.collect();
+        if gather.request.topic == Topic::Status {
+            let (catalog, last_status) = (raft.catalog(), &mut self.last_status);
+            last_status.retain(|node, _| catalog.is_some_and(|it| it.active_member(*node).is_some()));
+            for (node, (sent_at, report)) in last_status.iter() {
+                // An age of 0 would claim that the node has just replied.
+                let age_ms = (env.now().since(*sent_at).as_millis() as u64).max(1);
+                let age_ms = if base::bug!(env.config().bugs.gather_hides_age) { 0 } else { age_ms };
+                reports.entry(*node).or_insert((age_ms, report));
+            }
+        }
+        let reports = reports.into_iter().map(|(node, (age_ms, report))| NodeReport {
+            node: node.0,
+            age_ms,
+            report: &report[..],
+        });
+        let mut reply = Vec::new();
+        Writer::new(&mut reply, Protocol::Resp2).bulk(&splice(env.me().0, reports));
+        connections.reply(gather.ticket, &reply);
+    }
+}
+
 impl Frontend<'_> {
     /// Asks the peers for their reports. The client gets its reply when they have arrived.
     pub(crate) fn begin_gather(&mut self, connection: ConnectionId, topic: Topic) {
@@ -87,7 +123,7 @@ impl Frontend<'_> {
         is_asked: impl Fn(NodeId) -> bool,
     ) {
         let gather =
-            self.ask_peers(connection, Topic::Keys, self.key_report(), PeerMessage::Gather, is_asked);
+            self.ask_peers(connection, Topic::Keys, key_report(self.raft), PeerMessage::Gather, is_asked);
         self.connections.suspend(connection);
         self.advance_gather(Gather { command: GatherCommand::Keys(command), ..gather });
     }
@@ -100,7 +136,7 @@ impl Frontend<'_> {
         message: impl Fn(GatherRequest) -> PeerMessage,
         is_asked: impl Fn(NodeId) -> bool,
     ) -> Gather {
-        let (incarnation, id) = (self.env.session().incarnation, self.state.next_operation_id());
+        let (incarnation, id) = (self.env.session().incarnation, self.state.operation_ids.allocate());
         let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
 
         let members = self.raft.catalog().into_iter().flat_map(Catalog::active).map(|(node, _)| node);
@@ -156,7 +192,9 @@ impl Frontend<'_> {
             return;
         }
         match gather.command {
-            GatherCommand::Reports => self.reply_with_spliced_reports(&gather),
+            GatherCommand::Reports => {
+                self.state.gathers.reply_with_spliced_reports(self.connections, self.env, self.raft, &gather)
+            }
             GatherCommand::Clients(merge, protocol) => {
                 let mut reply = Vec::new();
                 merge(
@@ -169,29 +207,5 @@ impl Frontend<'_> {
                 self.reply_with_reports(gather.ticket, command, gather.reports.into_values())
             }
         }
-    }
-
-    /// Replies to SIHAI GATHER.
-    fn reply_with_spliced_reports(&mut self, gather: &Gather) {
-        let fresh = gather.reports.iter().map(|(node, report)| (*node, (0, report)));
-        let mut reports: BTreeMap<NodeId, (u64, &Bytes)> = fresh.collect();
-        if gather.request.topic == Topic::Status {
-            let (catalog, last_status) = (self.raft.catalog(), &mut self.state.gathers.last_status);
-            last_status.retain(|node, _| catalog.is_some_and(|it| it.active_member(*node).is_some()));
-            for (node, (sent_at, report)) in last_status.iter() {
-                // An age of 0 would claim that the node has just replied.
-                let age_ms = (self.env.now().since(*sent_at).as_millis() as u64).max(1);
-                let age_ms = if base::bug!(self.env.config().bugs.gather_hides_age) { 0 } else { age_ms };
-                reports.entry(*node).or_insert((age_ms, report));
-            }
-        }
-        let reports = reports.into_iter().map(|(node, (age_ms, report))| NodeReport {
-            node: node.0,
-            age_ms,
-            report: &report[..],
-        });
-        let mut reply = Vec::new();
-        Writer::new(&mut reply, Protocol::Resp2).bulk(&splice(self.env.me().0, reports));
-        self.connections.reply(gather.ticket, &reply);
     }
 }

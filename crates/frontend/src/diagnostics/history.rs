@@ -3,11 +3,15 @@
 //! Both are bounded, and kept in memory only. Their times refer to the current wall clock. When that clock
 //! jumps, the whole history is shifted by the same amount, and so keeps its order and its true age.
 
-use crate::frontend::{Frontend, FrontendState};
-use base::{Slot, Time, UnixMillis};
+use crate::connection::Connections;
+use crate::frontend::FrontendState;
+use crate::startup::Startup;
+use base::{DatabaseIndex, Slot, Time, UnixMillis};
 use command::Spec;
+use env::Env;
 use env::events::NodeEvent;
 use events::EventLog;
+use multiraft::MultiRaft;
 use samples::{Gauges, Sampler, Totals};
 use status::gather::{self, EventKind};
 
@@ -52,6 +56,86 @@ impl History {
             self.events.shift(jump_ms);
         }
     }
+
+    /// Records the events since the last tick, and ends a sample if that is due.
+    pub(crate) fn tick(
+        &mut self,
+        startup: &Startup,
+        connections: &Connections,
+        env: &mut Env,
+        raft: &MultiRaft,
+    ) {
+        let (history, wall) = (&mut *self, env.wall());
+        history.follow_clock(env.now(), wall);
+        for event in env.take_events() {
+            if let NodeEvent::Elected(..) = event {
+                history.sampler.record_election();
+            }
+            history.events.record(wall, EventKind::from(event));
+        }
+        history.events.observe_members(env, raft, startup.is_loading());
+        history.events.observe_links(env);
+        if history.sampler.is_due(wall) {
+            let (totals, system) = (current_totals(connections, env), env.system_stats());
+            let gauges = Gauges {
+                memory_bytes: system.memory_bytes,
+                log_bytes: raft.disk().log_bytes,
+                disk_free_bytes: system.disk_free_bytes.unwrap_or(0),
+            };
+            self.sampler.end_sample(wall, totals, gauges);
+        }
+    }
+
+    /// Counts an access to each key of a command. Available and local databases aren't divided by slot.
+    pub(crate) fn record_key_accesses(
+        &mut self,
+        raft: &MultiRaft,
+        index: base::DatabaseIndex,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
+        if raft.local_group_at(index).is_none() {
+            for key in spec.keys(args) {
+                self.record_access(base::slot::slot_of(key));
+            }
+        }
+    }
+
+    /// Adds the counters' values to the current sample. Call this just before the counters are reset.
+    pub(crate) fn save_counters(&mut self, connections: &Connections, env: &Env) {
+        let totals = current_totals(connections, env);
+        self.sampler.handle_reset(totals);
+    }
+
+    /// The samples and events at `since_ms` or later.
+    pub(super) fn since(
+        &mut self,
+        startup: &Startup,
+        connections: &Connections,
+        env: &mut Env,
+        raft: &MultiRaft,
+        since_ms: u64,
+    ) -> gather::History {
+        self.tick(startup, connections, env, raft);
+        let History { sampler, events, .. } = &*self;
+        gather::History { samples: sampler.since(since_ms), events: events.since(since_ms) }
+    }
+
+    /// Counts the key accesses of a command that is about to be executed.
+    #[inline]
+    pub(crate) fn count_accesses(
+        &mut self,
+        raft: &MultiRaft,
+        index: DatabaseIndex,
+        slot: Option<Slot>,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
+        match slot {
+            Some(slot) => self.record_access(slot),
+            None => self.record_key_accesses(raft, index, spec, args),
+        }
+    }
 }
 
 impl FrontendState {
@@ -61,58 +145,11 @@ impl FrontendState {
     }
 }
 
-impl Frontend<'_> {
-    /// Records the events since the last tick, and ends a sample if that is due.
-    pub(crate) fn tick_history(&mut self) {
-        let (history, wall) = (&mut self.state.history, self.env.wall());
-        history.follow_clock(self.env.now(), wall);
-        for event in self.env.take_events() {
-            if let NodeEvent::Elected(..) = event {
-                history.sampler.record_election();
-            }
-            history.events.record(wall, EventKind::from(event));
-        }
-        history.events.observe_members(self.env, self.raft, self.state.startup.is_loading());
-        history.events.observe_links(self.env);
-        if history.sampler.is_due(wall) {
-            let (totals, system) = (self.totals(), self.env.system_stats());
-            let gauges = Gauges {
-                memory_bytes: system.memory_bytes,
-                log_bytes: self.raft.disk().log_bytes,
-                disk_free_bytes: system.disk_free_bytes.unwrap_or(0),
-            };
-            self.state.history.sampler.end_sample(wall, totals, gauges);
-        }
-    }
-
-    /// Counts an access to each key of a command. Available and local databases aren't divided by slot.
-    pub(crate) fn record_key_accesses(&mut self, index: base::DatabaseIndex, spec: &Spec, args: &[&[u8]]) {
-        if self.raft.local_group_at(index).is_none() {
-            for key in spec.keys(args) {
-                self.state.history.record_access(base::slot::slot_of(key));
-            }
-        }
-    }
-
-    /// Adds the counters' values to the current sample. Call this just before the counters are reset.
-    pub(crate) fn save_counters_for_history(&mut self) {
-        let totals = self.totals();
-        self.state.history.sampler.handle_reset(totals);
-    }
-
-    /// The samples and events at `since_ms` or later.
-    pub(super) fn history_since(&mut self, since_ms: u64) -> gather::History {
-        self.tick_history();
-        let History { sampler, events, .. } = &self.state.history;
-        gather::History { samples: sampler.since(since_ms), events: events.since(since_ms) }
-    }
-
-    fn totals(&self) -> Totals {
-        Totals {
-            commands: self.env.counters().commands,
-            errors: self.connections.errors().values().sum(),
-            latency: self.connections.stats().latency(),
-            fsync: self.env.counters().fsync_latency.clone(),
-        }
+fn current_totals(connections: &Connections, env: &Env) -> Totals {
+    Totals {
+        commands: env.counters().commands,
+        errors: connections.errors().values().sum(),
+        latency: connections.stats().latency(),
+        fsync: env.counters().fsync_latency.clone(),
     }
 }

@@ -2,6 +2,7 @@
 //! checkers.
 
 use crate::connection::Connections;
+use crate::databases::needs_quorum;
 use crate::frontend::{Frontend, FrontendState};
 use available::Replicator;
 use base::{GroupId, Term, Time};
@@ -38,12 +39,12 @@ pub(crate) struct StatsBaseline {
 /// A read-only view of all layers, which builds the node's `Status`.
 #[derive(Debug)]
 pub struct Inspector<'a> {
-    state: &'a FrontendState,
-    connections: &'a Connections,
-    env: &'a Env,
-    raft: &'a MultiRaft,
-    coordinator: &'a Coordinator,
-    available: &'a Replicator,
+    pub(crate) state: &'a FrontendState,
+    pub(crate) connections: &'a Connections,
+    pub(crate) env: &'a Env,
+    pub(crate) raft: &'a MultiRaft,
+    pub(crate) coordinator: &'a Coordinator,
+    pub(crate) available: &'a Replicator,
 }
 
 impl<'a> Inspector<'a> {
@@ -398,16 +399,18 @@ impl<'a> Inspector<'a> {
     }
 }
 
-impl Frontend<'_> {
+impl Inspector<'_> {
     /// The node's status for one client, with `not_serving` set for the mode of the client's database.
     pub(crate) fn status_for(&self, connection: ConnectionId) -> Status {
-        let mut status = self.inspector().status(self.env.now());
-        if self.connections.at(connection).is_some_and(|client| !self.needs_quorum(client)) {
+        let mut status = self.status(self.env.now());
+        if self.connections.at(connection).is_some_and(|client| !needs_quorum(self.raft, client)) {
             status.not_serving = status.not_serving_available;
         }
         status
     }
+}
 
+impl Frontend<'_> {
     /// Resets the count of lazily freed objects.
     pub(crate) fn reset_freed(&mut self) {
         self.state.stats_baseline.freed = self.inspector().lazy_free_counts().1;

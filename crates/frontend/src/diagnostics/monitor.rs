@@ -1,10 +1,15 @@
 //! MONITOR: streams the commands of this node's clients, in Redis's format. Other nodes' clients aren't
 //! covered. Secrets are redacted, and administrative commands are omitted.
 
-use crate::frontend::Frontend;
+use crate::connection::Connections;
 use command::{Flags, Scope, Spec, id};
+use coordinator::Coordinator;
+use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
+use shard::error_counts::add_errors;
+use shard::scripting::call_log::CallLog;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
@@ -37,12 +42,22 @@ impl Monitors {
     }
 }
 
-impl Frontend<'_> {
+/// A handle that adds and removes monitors, and shows them commands.
+#[derive(Debug)]
+pub(crate) struct Monitoring<'a> {
+    pub(crate) monitors: &'a mut Monitors,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a Env,
+    pub(crate) raft: &'a MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+}
+
+impl Monitoring<'_> {
     /// MONITOR: makes the client a monitor.
     pub(crate) fn begin_monitoring(&mut self, connection: ConnectionId) {
         if let Some(client) = self.connections.get(connection) {
             let id = client.id();
-            self.state.monitors.clients.insert(id);
+            self.monitors.clients.insert(id);
             self.coordinator.set_monitored(true);
         }
         self.connections.reply_now(connection, |out| out.extend_from_slice(b"+OK\r\n"));
@@ -50,8 +65,8 @@ impl Frontend<'_> {
 
     /// Removes a client from the monitors.
     pub(crate) fn end_monitoring(&mut self, client: ClientId) {
-        self.state.monitors.clients.remove(&client);
-        self.coordinator.set_monitored(!self.state.monitors.is_empty());
+        self.monitors.clients.remove(&client);
+        self.coordinator.set_monitored(!self.monitors.is_empty());
     }
 
     /// Shows a command to the monitors; for EXEC, its queued commands first.
@@ -94,7 +109,7 @@ impl Frontend<'_> {
         write_arguments(&mut line, &redacted(spec, args), bytes_max);
         line.push_str("\r\n");
         let watchers: Vec<ClientId> =
-            self.state.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
+            self.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
         let line = self.connections.share_message(line.into_bytes());
         for id in watchers {
             if let Some(connection) = self.connections.find_open(id) {
@@ -102,6 +117,27 @@ impl Frontend<'_> {
                 // One transaction or script can cause any number of lines.
                 self.connections.count_message(connection, line.len());
             }
+        }
+    }
+
+    /// Adds scripts' calls to the statistics, and sends them to MONITOR clients.
+    pub(crate) fn report_script_calls(&mut self, calls: CallLog) {
+        for (id, count) in calls.counts {
+            let Some(spec) = command::by_id(id) else { continue };
+            self.connections.stats_mut().record_script_calls(
+                spec,
+                count.calls.into(),
+                count.failed.into(),
+                count.rejected.into(),
+            );
+        }
+        for (name, count) in calls.errors {
+            add_errors(self.connections.errors_mut(), &name, count);
+        }
+        for (database, spec, args) in calls.monitored {
+            let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
+            let index = self.raft.view().databases.iter().position(|known| *known == Some(database));
+            self.monitor_script_call(index.unwrap_or_default(), spec, &args);
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The figures of INFO that need sampling: current rates, and the peak of memory.
 
-use crate::frontend::Frontend;
 use base::{Duration, Time};
+use env::Env;
+use multiraft::MultiRaft;
 use std::collections::VecDeque;
 
 /// As in Redis, a rate is the average over 16 intervals of 100 ms.
@@ -30,12 +31,10 @@ impl Rates {
     pub(crate) fn peak_bytes(&self) -> u64 {
         self.peak_bytes
     }
-}
 
-impl Frontend<'_> {
     /// Takes a sample, if that is due.
-    pub(crate) fn tick_rates(&mut self) {
-        let (rates, now, counters) = (&mut self.state.rates, self.env.now(), self.env.counters());
+    pub(crate) fn tick(&mut self, env: &Env, raft: &MultiRaft) {
+        let (rates, now, counters) = (&mut *self, env.now(), env.counters());
         if rates.samples.back().is_some_and(|(at, _)| now.since(*at) < INTERVAL) {
             return;
         }
@@ -43,6 +42,6 @@ impl Frontend<'_> {
         if rates.samples.len() > INTERVALS + 1 {
             rates.samples.pop_front();
         }
-        rates.peak_bytes = rates.peak_bytes.max(self.raft.memory().used_bytes());
+        rates.peak_bytes = rates.peak_bytes.max(raft.memory().used_bytes());
     }
 }

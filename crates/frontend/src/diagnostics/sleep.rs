@@ -1,6 +1,6 @@
 //! DEBUG SLEEP: a reply after a delay. Only the calling client waits.
 
-use crate::frontend::Frontend;
+use super::Diagnostics;
 use base::{Duration, Time};
 use bytes::Bytes;
 use env::request::{ConnectionId, ReplyTicket};
@@ -20,23 +20,23 @@ struct Sleeper {
     args: Vec<Bytes>,
 }
 
-impl Frontend<'_> {
+impl Diagnostics<'_> {
     /// Suspends the client, and replies OK after `delay`.
     pub(crate) fn begin_sleep(&mut self, connection: ConnectionId, args: &[&[u8]], delay: Duration) {
         let since = self.env.now();
         let ticket = self.connections.ticket(connection, None);
         self.connections.suspend(connection);
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        self.state.sleepers.clients.push(Sleeper { ticket, since, until: since + delay, args });
+        self.sleepers.clients.push(Sleeper { ticket, since, until: since + delay, args });
     }
 
     /// Replies to the clients whose delay has elapsed.
     pub(crate) fn tick_sleepers(&mut self) {
         let now = self.env.now();
-        let due = self.state.sleepers.clients.extract_if(.., |sleeper| sleeper.until <= now);
+        let due = self.sleepers.clients.extract_if(.., |sleeper| sleeper.until <= now);
         for Sleeper { ticket, since, args, .. } in due.collect::<Vec<_>>() {
             let spec = command::lookup(b"debug").expect("DEBUG is in the table");
-            self.record_slow_reply(ticket, since, spec, &args_of(&args));
+            self.slow_log.record_slow_reply(self.connections, self.env, ticket, since, spec, &args_of(&args));
             self.connections.reply(ticket, b"+OK\r\n");
         }
     }

@@ -1,16 +1,19 @@
 //! This node's slow log: its clients' commands that took longer than `slowlog-log-slower-than`. The time runs
 //! from a command's arrival to its reply, so it includes replication and fsync.
 
+use super::Diagnostics;
 use super::monitor::redacted;
 use super::recent::{Measured, Recent};
-use crate::frontend::Frontend;
+use crate::connection::{Client, Connections};
 use base::{Duration, Time};
 use bytes::Bytes;
-use command::{Flags, Spec};
+use command::{Flags, Spec, id};
+use env::Env;
 use env::api::{Config, Level};
-use env::request::{ConnectionId, ReplyTicket};
+use env::request::ReplyTicket;
 use env::trace::TraceKey;
 use env::trace::record::{Trace, TraceEvent};
+use env::wire::broadcast::BroadcastRequest;
 use shard::op::{Invocation, Op, decode_op};
 
 /// Arguments beyond this number are replaced by their count.
@@ -68,19 +71,12 @@ impl SlowLog {
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
-}
-
-impl Frontend<'_> {
-    /// True if a command with this duration belongs in the slow log.
-    #[inline]
-    pub(crate) fn is_slow(&self, took: Duration) -> bool {
-        self.env.config().slow_log_threshold.is_some_and(|threshold| took >= threshold)
-    }
 
     /// Adds a command to the slow log.
     pub(crate) fn record_slow(
         &mut self,
-        connection: ConnectionId,
+        env: &mut Env,
+        client: &Client,
         spec: &Spec,
         args: &[&[u8]],
         took: Duration,
@@ -89,56 +85,88 @@ impl Frontend<'_> {
         if spec.flags.has(Flags::SKIP_SLOWLOG) {
             return;
         }
-        let at_s = self.env.wall().0 / 1000;
+        let at_s = env.wall().0 / 1000;
         let args = shortened(&redacted(spec, args));
-        let Some(client) = self.connections.get(connection) else { return };
+
         let (id, address, name) = (client.id(), client.address().to_string(), client.name().to_vec());
         // Under DEBUG JOURNEY there is a fuller trace.
-        let events = self.env.tracer().events(TraceKey::Client(id)).unwrap_or(events);
+        let events = env.tracer().events(TraceKey::Client(id)).unwrap_or(events);
         let trace = Trace { at_s, took_us: took.as_micros() as u64, args, address, name, events };
-        if took >= WARN_THRESHOLD && self.state.slow_log.may_warn(at_s) {
-            self.env.log(Level::Warn, format!("a command was slow: {trace}"));
+        if took >= WARN_THRESHOLD && self.may_warn(at_s) {
+            env.log(Level::Warn, format!("a command was slow: {trace}"));
         }
-        self.state.slow_log.add(trace, self.env.config().slow_log_entries_max);
+        self.add(trace, env.config().slow_log_entries_max);
     }
 
     /// Adds a command with a deferred reply to the slow log, if it took long enough.
     pub(crate) fn record_slow_reply(
         &mut self,
+        connections: &Connections,
+        env: &mut Env,
         ticket: ReplyTicket,
         since: Time,
         spec: &Spec,
         args: &[&[u8]],
     ) {
-        let took = self.env.now().since(since);
-        if self.is_slow(took) && self.connections.of(ticket).is_some() {
-            self.record_slow(ticket.connection(), spec, args, took, Vec::new());
+        let took = env.now().since(since);
+        if is_slow(env, took)
+            && let Some(client) = connections.peek(ticket)
+        {
+            self.record_slow(env, client, spec, args, took, Vec::new());
         }
     }
 
+    pub(crate) fn record_slow_message(
+        &mut self,
+        connections: &Connections,
+        env: &mut Env,
+        ticket: ReplyTicket,
+        since: Time,
+        request: &BroadcastRequest,
+    ) {
+        if let BroadcastRequest::Publish { sharded, channel, message } = request
+            && let Some(spec) = command::by_id(if *sharded { id::SPUBLISH } else { id::PUBLISH })
+        {
+            self.record_slow_reply(
+                connections,
+                env,
+                ticket,
+                since,
+                spec,
+                &[spec.name.as_bytes(), channel, message],
+            );
+        }
+    }
+}
+
+impl Diagnostics<'_> {
     /// Moves the slow operations that the replicas have reported into the slow log.
     pub fn flush_slow_log(&mut self) {
         for (ticket, op, events) in self.raft.take_slow_ops() {
             let took = self.env.now().since(ticket.since());
-            if self.connections.of(ticket).is_none() {
-                continue;
-            }
+            let Some(client) = self.connections.peek(ticket) else { continue };
             match decode_op(&mut &op[..]) {
                 Ok(Op::Command(Invocation { spec, args, .. })) => {
-                    self.record_slow(ticket.connection(), spec, &args, took, events);
+                    self.slow_log.record_slow(self.env, client, spec, &args, took, events);
                 }
                 // The transaction's commands are logged in place of EXEC.
                 Ok(Op::Transaction(transaction)) => {
                     for invocation in transaction.commands.iter().take(self.env.config().slow_log_entries_max)
                     {
                         let Invocation { spec, args, .. } = invocation;
-                        self.record_slow(ticket.connection(), spec, args, took, events.clone());
+                        self.slow_log.record_slow(self.env, client, spec, args, took, events.clone());
                     }
                 }
                 _ => {}
             }
         }
     }
+}
+
+/// True if a command with this duration belongs in the slow log.
+#[inline]
+pub(crate) fn is_slow(env: &Env, took: Duration) -> bool {
+    env.config().slow_log_threshold.is_some_and(|threshold| took >= threshold)
 }
 
 /// The bytes that a result of [`shortened`] holds on the heap.

@@ -1,11 +1,11 @@
 //! Completes DEBUG JOURNEY: once the traced command is answered, its trace follows the reply.
 
-use crate::frontend::Frontend;
+use super::Diagnostics;
 use env::request::ConnectionId;
 use env::trace::TraceKey;
 use env::trace::record::{Kind, Trace, TraceEvent};
 
-impl Frontend<'_> {
+impl Diagnostics<'_> {
     /// Sends the trace to each tracing client whose command has been answered.
     pub(crate) fn finish_traces(&mut self) {
         for id in self.env.tracer().clients() {
@@ -35,7 +35,7 @@ impl Frontend<'_> {
 
     fn reply_trace(&mut self, connection: ConnectionId, events: &[TraceEvent]) {
         let lines = Trace::lines(events, self.env.me());
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.array(lines.len());
             lines.iter().for_each(|line| reply.simple(line));
         });

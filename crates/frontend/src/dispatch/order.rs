@@ -3,15 +3,19 @@
 //! The invariant is stated with the connection's state, in `connection::client::order`.
 
 use super::route::{Route, is_pipeline_barrier};
-use crate::connection::{Batch, Client};
+use crate::catalog_sync::knows_script;
+use crate::connection::{Batch, Client, Connections};
+use crate::dispatch::route::must_wait_for_pipeline;
 use crate::frontend::Frontend;
 use base::database::EventClass;
 use base::{DatabaseIndex, GroupId};
 use command::{Flags, Scope, Spec, id};
 use coordinator::commit::pipeline::{BYTES_MAX, takes_elements};
 use coordinator::split::Split;
+use env::Env;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 
 /// The number of commands that `look_ahead` examines to see whether the input names several shards.
 const LOOK_AHEAD_MAX: usize = 128;
@@ -50,7 +54,7 @@ impl Frontend<'_> {
         if let Some(route) = route.filter(|_| batch == Some(Batch::Held))
             && self.env.config().pipeline_order == PipelineOrder::Shard
         {
-            return self.choose_path_behind_held_replies(spec, args, route);
+            return choose_path_behind_held_replies(self.raft, spec, args, route);
         }
         let is_open = !self.state.pipeline.is_empty();
         // Without a batch, the only pending commands are messages, which have already been published.
@@ -77,7 +81,8 @@ impl Frontend<'_> {
         } else if is_ordered && self.join_shared_cut(connection, spec, args, has_more && !has_pending) {
             return Path::Direct;
         } else {
-            let waits = has_pending && self.must_wait_for_pipeline(connection, spec, args);
+            let waits = has_pending
+                && must_wait_for_pipeline(self.connections, self.env, self.raft, connection, spec, args);
             return if waits { Path::Wait } else { Path::Direct };
         };
         let Some(client) = self.connections.get(connection) else { return Path::Direct };
@@ -102,12 +107,13 @@ impl Frontend<'_> {
         let Some(client) = self.connections.at(connection) else { return Path::Direct };
         let (current, has_more, has_pending) = (client.batch(), client.has_more(), client.pending() > 0);
         if current == Some(Batch::Held) {
-            return self.choose_path_behind_held_replies(spec, args, route);
+            return choose_path_behind_held_replies(self.raft, spec, args, route);
         }
         let may_open = has_more && current.is_none();
         let is_preferred = may_open && client.prefers_pipeline(spec.is_write());
-        let is_spread =
-            may_open && client.is_input_spread() && self.opens_cross_shard_read(client, spec, route);
+        let is_spread = may_open
+            && client.is_input_spread()
+            && opens_cross_shard_read(self.env, self.raft, client, spec, route);
         let collects = is_preferred || is_spread;
         let is_plain = is_plain(spec, args);
         if !self.state.pipeline.is_empty() {
@@ -166,50 +172,6 @@ impl Frontend<'_> {
         path
     }
 
-    /// The path of a command that follows held replies. Only a read that this node's leaders can execute at
-    /// once may proceed.
-    #[inline]
-    fn choose_path_behind_held_replies(&self, spec: &Spec, args: &[&[u8]], route: &Route<'_>) -> Path {
-        let is_local = match route {
-            Route::One(group) => self.raft.is_serving(*group),
-            Route::Split(split) => split.groups().all(|group| self.raft.is_serving(group)),
-            Route::Optimistic => false,
-        };
-        if is_local && !spec.is_write() && is_plain(spec, args) { Path::Direct } else { Path::Wait }
-    }
-
-    /// Records whether a connection's input is *spread*: its next commands name several shards, and another
-    /// node leads at least one. Such reads form one cross-shard read. Otherwise each change of shard would
-    /// cost a round trip.
-    #[inline]
-    pub(crate) fn look_ahead(&mut self, connection: ConnectionId, input: &[u8]) {
-        let (view, Some(client)) = (self.raft.view(), self.connections.get(connection)) else { return };
-        if view.shards.len() == 1 || self.env.peers().is_empty() {
-            return;
-        }
-        let keys = resp::request::peek_keys(input).take(LOOK_AHEAD_MAX).filter(|(key, _)| !key.is_empty());
-        let (mut first, mut has_several, mut has_remote) = (None, false, false);
-        let is_spread = keys.map(|(key, _)| view.slots.group_of_key(key)).any(|group| {
-            has_several |= *first.get_or_insert(group) != group;
-            has_remote |= !self.raft.is_serving(group);
-            has_several && has_remote
-        });
-        if is_spread {
-            client.record_spread_input();
-        }
-    }
-
-    /// Whether a command should open a cross-shard read, given that the input names several shards.
-    fn opens_cross_shard_read(&self, client: &Client, spec: &Spec, route: &Route<'_>) -> bool {
-        let (Route::One(group), view) = (route, self.raft.view()) else { return false };
-        let is_stale =
-            view.reads.accepts_stale(client.user().name()) && self.raft.is_follower_read(*group, spec);
-        !spec.is_write()
-            && *group != view.local_group
-            && !is_stale
-            && !base::bug!(self.env.config().bugs.reads.shards_race)
-    }
-
     /// Whether a small, non-blocking command can join the pipeline that is being collected, or open a
     /// pipeline. `route` is `None` for a script.
     pub(crate) fn joins_pipeline(
@@ -249,7 +211,7 @@ impl Frontend<'_> {
                 Some(Route::Optimistic) | None => {
                     (open.is_empty() || is_confined == self.raft.local_group_at(index).is_some())
                         && self.can_batch_script(connection, spec, args)
-                        && self.knows_script(spec, args[1])
+                        && knows_script(self.raft, self.coordinator, spec, args[1])
                 }
             }
     }
@@ -262,9 +224,9 @@ impl Frontend<'_> {
         let Some(database) = may_pass.then(|| self.raft.database(index)).flatten() else { return false };
         let mut keys = spec.keys(args);
         if keys.is_empty() {
-            return open.pushes_to(|key| self.is_awaited(database, key));
+            return open.pushes_to(|key| self.state.blocked.is_awaited(self.raft, database, key));
         }
-        keys.retain(|key| self.is_awaited(database, key));
+        keys.retain(|key| self.state.blocked.is_awaited(self.raft, database, key));
         !keys.is_empty()
             && if is_script { open.pushes_to(|key| keys.contains(&key)) } else { !open.is_plain() }
     }
@@ -276,31 +238,91 @@ impl Frontend<'_> {
         let Some(database) = (!open.is_plain()).then(|| self.raft.database(index)).flatten() else {
             return false;
         };
-        spec.keys(args)
-            .into_iter()
-            .any(|key| self.is_awaited(database, key) && open.has_script_or_exec_on(key))
+        spec.keys(args).into_iter().any(|key| {
+            self.state.blocked.is_awaited(self.raft, database, key) && open.has_script_or_exec_on(key)
+        })
     }
+}
 
-    /// Rejects a command that follows a failed command in its pipeline. Returns whether it was rejected.
-    #[cold]
-    pub(super) fn reject_behind_failure(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        if base::bug!(self.env.config().bugs.pipelines_ignore_failures) {
-            return false;
-        }
-        if self.env.config().pipeline_order == PipelineOrder::Shard || !depends_on_earlier(spec) {
-            return false;
-        }
-        let Some(client) = self.connections.get(connection) else { return false };
-        let Some(error) = client.failure().map(|error| error.to_resp()) else { return false };
-        base::mark!("command_behind_failure_rejected");
-        if spec.id == id::EXEC {
-            client.transaction.discard();
-        } else {
-            client.transaction.abort();
-        }
-        self.connections.reply_now(connection, |out| out.extend_from_slice(&error));
-        true
+/// The path of a command that follows held replies. Only a read that this node's leaders can execute at
+/// once may proceed.
+#[inline]
+fn choose_path_behind_held_replies(raft: &MultiRaft, spec: &Spec, args: &[&[u8]], route: &Route<'_>) -> Path {
+    let is_local = match route {
+        Route::One(group) => raft.is_serving(*group),
+        Route::Split(split) => split.groups().all(|group| raft.is_serving(group)),
+        Route::Optimistic => false,
+    };
+    if is_local && !spec.is_write() && is_plain(spec, args) { Path::Direct } else { Path::Wait }
+}
+
+/// Records whether a connection's input is *spread*: its next commands name several shards, and another
+/// node leads at least one. Such reads form one cross-shard read. Otherwise each change of shard would
+/// cost a round trip.
+#[inline]
+pub(crate) fn look_ahead(
+    connections: &mut Connections,
+    env: &Env,
+    raft: &MultiRaft,
+    connection: ConnectionId,
+    input: &[u8],
+) {
+    let (view, Some(client)) = (raft.view(), connections.get(connection)) else { return };
+    if view.shards.len() == 1 || env.peers().is_empty() {
+        return;
     }
+    let keys = resp::request::peek_keys(input).take(LOOK_AHEAD_MAX).filter(|(key, _)| !key.is_empty());
+    let (mut first, mut has_several, mut has_remote) = (None, false, false);
+    let is_spread = keys.map(|(key, _)| view.slots.group_of_key(key)).any(|group| {
+        has_several |= *first.get_or_insert(group) != group;
+        has_remote |= !raft.is_serving(group);
+        has_several && has_remote
+    });
+    if is_spread {
+        client.record_spread_input();
+    }
+}
+
+/// Whether a command should open a cross-shard read, given that the input names several shards.
+fn opens_cross_shard_read(
+    env: &Env,
+    raft: &MultiRaft,
+    client: &Client,
+    spec: &Spec,
+    route: &Route<'_>,
+) -> bool {
+    let (Route::One(group), view) = (route, raft.view()) else { return false };
+    let is_stale = view.reads.accepts_stale(client.user().name()) && raft.is_follower_read(*group, spec);
+    !spec.is_write()
+        && *group != view.local_group
+        && !is_stale
+        && !base::bug!(env.config().bugs.reads.shards_race)
+}
+
+/// Rejects a command that follows a failed command in its pipeline. Returns whether it was rejected.
+#[cold]
+pub(super) fn reject_behind_failure(
+    connections: &mut Connections,
+    env: &Env,
+    connection: ConnectionId,
+    spec: &Spec,
+) -> bool {
+    if base::bug!(env.config().bugs.pipelines_ignore_failures) {
+        return false;
+    }
+    if env.config().pipeline_order == PipelineOrder::Shard || !depends_on_earlier(spec) {
+        return false;
+    }
+    let Some(client) = connections.get(connection) else { return false };
+    let Some(error) = client.failure().map(|error| error.to_resp()) else { return false };
+    base::mark!("command_behind_failure_rejected");
+    if spec.id == id::EXEC {
+        client.transaction.discard();
+    } else {
+        client.transaction.abort();
+    }
+    connections.reply_now(connection, |out| out.extend_from_slice(&error));
+    true
 }
 
 /// Whether a command is small enough to share a transaction or a log entry with others.

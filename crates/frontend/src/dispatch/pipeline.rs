@@ -6,14 +6,14 @@
 
 use super::route::Route;
 use crate::broadcast::message_of;
+use crate::diagnostics::slowlog::is_slow;
 use crate::frontend::Frontend;
 use crate::multi::exec_error;
-use base::{GroupId, Time};
-use command::{Spec, id};
+use base::GroupId;
+use command::Spec;
 use coordinator::commit::pipeline::{OPTIMISTIC, Pipeline, RequestResult};
 use env::Io;
-use env::request::{ConnectionId, ReplyTicket, Waiter};
-use env::wire::broadcast::BroadcastRequest;
+use env::request::{ConnectionId, Waiter};
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
 use shard::scripting::effects::ScriptEffects;
@@ -29,8 +29,9 @@ impl Frontend<'_> {
         route: &Route<'_>,
     ) {
         let Some(invocation) = self.invocation(connection, spec, args) else { return };
-        let tracked =
-            !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
+        let tracked = !self.state.tracking.is_empty()
+            && !spec.is_write()
+            && self.invalidator().track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
         self.state.pipeline.expect_reply(self.env, self.raft.estimate_read(&invocation));
         match route {
@@ -40,7 +41,7 @@ impl Frontend<'_> {
             }
             _ => self.state.pipeline.push(ticket, true, OPTIMISTIC, &invocation),
         }
-        self.track_cross_shard(connection, spec, args, tracked);
+        self.invalidator().track_cross_shard(connection, spec, args, tracked);
     }
 
     /// Adds a script to the open pipeline.
@@ -74,7 +75,7 @@ impl Frontend<'_> {
         }
         let since =
             if pipeline.has_optimistic() { self.connections.timeout_start(first) } else { first.since() };
-        let user = self.restricted_user(connection);
+        let user = self.connections.restricted_user(connection);
         self.coordinator.commit_pipeline(
             &mut Io::new(self.env, self.connections),
             self.raft,
@@ -108,10 +109,17 @@ impl Frontend<'_> {
     ) {
         let (since, is_optimistic, mut effects) =
             (pipeline.since(), !effects.is_empty(), effects.into_iter());
-        let is_slow = self.is_slow(self.env.now().since(since));
+        let is_slow = is_slow(self.env, self.env.now().since(since));
         let record_if_slow = |this: &mut Self, ticket, command: Option<&[u8]>| {
             if is_slow && let Some(Ok(Op::Command(slow))) = command.map(|mut it| decode_op(&mut it)) {
-                this.record_slow_reply(ticket, since, slow.spec, &slow.args);
+                this.state.slow_log.record_slow_reply(
+                    this.connections,
+                    this.env,
+                    ticket,
+                    since,
+                    slow.spec,
+                    &slow.args,
+                );
             }
         };
         pipeline.for_each_result(next_reply, |ticket, result| match result {
@@ -122,7 +130,11 @@ impl Frontend<'_> {
                     return self.connections.reply(ticket, reply);
                 }
                 let own = effects.as_slice().iter().take(parts);
-                self.reply_executed(ticket, reply, &own.flat_map(|it| it.flushed.iter().copied()).collect());
+                self.flusher().reply_executed(
+                    ticket,
+                    reply,
+                    &own.flat_map(|it| it.flushed.iter().copied()).collect(),
+                );
                 effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));
             }
             RequestResult::Queued { spec, reply, command } => {
@@ -131,20 +143,11 @@ impl Frontend<'_> {
             }
             RequestResult::Publish { reply, messages, parts } => {
                 effects.by_ref().take(parts).for_each(drop);
-                messages
-                    .iter()
-                    .filter(|_| is_slow)
-                    .for_each(|(_, it)| self.record_slow_message(ticket, since, it));
+                messages.iter().filter(|_| is_slow).for_each(|(_, it)| {
+                    self.state.slow_log.record_slow_message(self.connections, self.env, ticket, since, it)
+                });
                 self.publish_for(ticket, reply, messages);
             }
         });
-    }
-
-    fn record_slow_message(&mut self, ticket: ReplyTicket, since: Time, request: &BroadcastRequest) {
-        if let BroadcastRequest::Publish { sharded, channel, message } = request
-            && let Some(spec) = command::by_id(if *sharded { id::SPUBLISH } else { id::PUBLISH })
-        {
-            self.record_slow_reply(ticket, since, spec, &[spec.name.as_bytes(), channel, message]);
-        }
     }
 }

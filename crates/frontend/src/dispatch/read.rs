@@ -4,8 +4,7 @@
 //! Invariant: either all of a connection's pending commands on a shard wait at the local follower, or the
 //! last one is on its way to the leader. In the second case, the next command must go to the leader too.
 
-use crate::connection::{Batch, Client};
-use crate::frontend::Frontend;
+use crate::connection::{Batch, Client, Connections};
 use base::GroupId;
 use env::request::{ConnectionId, Waiter};
 use env::trace::TraceKey;
@@ -14,7 +13,15 @@ use env::{Env, Io};
 use multiraft::{LocalRead, MultiRaft};
 use shard::op::{Invocation, encode_invocation};
 
-impl Frontend<'_> {
+/// A handle that serves or submits clients' reads. It needs no feature's state.
+#[derive(Debug)]
+pub(crate) struct ShardReader<'a> {
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl ShardReader<'_> {
     /// Serves or submits a read on one shard. Returns false if the read must wait for held replies.
     pub(super) fn submit_read(
         &mut self,

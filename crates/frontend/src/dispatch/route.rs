@@ -1,12 +1,13 @@
 //! Routing: the one place that decides whether a command's keys lie on one shard or on several.
 
-use crate::connection::Batch;
-use crate::frontend::Frontend;
+use crate::connection::{Batch, Connections};
 use base::{DatabaseIndex, GroupId, Slot};
 use command::{Scope, Spec, id};
 use coordinator::split::Split;
+use env::Env;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use shard::lock_set::CommitCondition;
 
 /// Where a command goes.
@@ -33,111 +34,101 @@ impl Route<'_> {
     }
 }
 
-impl Frontend<'_> {
-    /// Routes a command by its keys. Also returns the key's slot, if the command has exactly one key.
-    #[inline]
-    pub(super) fn route_with_slot<'a>(
-        &self,
-        index: DatabaseIndex,
-        spec: &Spec,
-        args: &[&'a [u8]],
-    ) -> (Route<'a>, Option<Slot>) {
-        if let Some(own) = self.raft.local_group_at(index) {
-            return (Route::One(own), None);
-        }
-        let Some(key) = spec.only_key(args) else { return (self.route(index, spec, args), None) };
-        let slot = base::slot::slot_of(key);
-        (Route::One(self.raft.view().slots.group_of(slot)), Some(slot))
+/// Routes a command by its keys. Also returns the key's slot, if the command has exactly one key.
+#[inline]
+pub(super) fn route_with_slot<'a>(
+    raft: &MultiRaft,
+    index: DatabaseIndex,
+    spec: &Spec,
+    args: &[&'a [u8]],
+) -> (Route<'a>, Option<Slot>) {
+    if let Some(own) = raft.local_group_at(index) {
+        return (Route::One(own), None);
     }
+    let Some(key) = spec.only_key(args) else { return (route_command(raft, index, spec, args), None) };
+    let slot = base::slot::slot_of(key);
+    (Route::One(raft.view().slots.group_of(slot)), Some(slot))
+}
 
-    /// Counts the key accesses of a command that is about to be executed.
-    #[inline]
-    pub(super) fn count_accesses(
-        &mut self,
-        index: DatabaseIndex,
-        slot: Option<Slot>,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) {
-        match slot {
-            Some(slot) => self.state.history.record_access(slot),
-            None => self.record_key_accesses(index, spec, args),
-        }
+/// Routes a command by its keys.
+#[inline]
+pub(crate) fn route_command<'a>(
+    raft: &MultiRaft,
+    index: DatabaseIndex,
+    spec: &Spec,
+    args: &[&'a [u8]],
+) -> Route<'a> {
+    if let Some(group) = only_group(raft, index, spec, args) {
+        return Route::One(group);
     }
+    match Split::of(spec, args, &raft.view().slots) {
+        Some(split) => Route::Split(Box::new(split)),
+        // The arguments are malformed, so any shard will reject the command.
+        None if Split::is_splittable(spec) => Route::One(raft.view().slots.group_of_key(args[1])),
+        None => Route::Optimistic,
+    }
+}
 
-    /// Routes a command by its keys.
-    #[inline]
-    pub(crate) fn route<'a>(&self, index: DatabaseIndex, spec: &Spec, args: &[&'a [u8]]) -> Route<'a> {
-        if let Some(group) = self.only_group(index, spec, args) {
-            return Route::One(group);
+/// True if a command must wait until its connection's pending commands are answered. Called only if
+/// commands are pending. Under `pipeline-order connection`, commands with keys use `choose_keyed_path`
+/// instead.
+#[inline]
+pub(super) fn must_wait_for_pipeline(
+    connections: &Connections,
+    env: &Env,
+    raft: &MultiRaft,
+    connection: ConnectionId,
+    spec: &Spec,
+    args: &[&[u8]],
+) -> bool {
+    let Some(client) = connections.at(connection) else { return false };
+    let (index, batch, is_subscribed) = (client.database(), client.batch(), client.subscribed());
+    // The previous message has waited for all other commands, and a node's messages stay in order.
+    let continues_publishing = client.current().is_publish() && spec.is_publish() && !is_subscribed;
+    match spec.scope {
+        _ if env.config().pipeline_order == PipelineOrder::Strict => true,
+        _ if is_pipeline_barrier(spec) => !continues_publishing,
+        Scope::Cluster | Scope::Script => true,
+        Scope::Keys
+            if args.len() > 2
+                && spec.may_name_several_keys()
+                && only_group(raft, index, spec, args).is_none() =>
+        {
+            true
         }
-        match Split::of(spec, args, &self.raft.view().slots) {
-            Some(split) => Route::Split(Box::new(split)),
-            // The arguments are malformed, so any shard will reject the command.
-            None if Split::is_splittable(spec) => Route::One(self.raft.view().slots.group_of_key(args[1])),
-            None => Route::Optimistic,
-        }
+        // A pending script may publish to this client.
+        Scope::Connection => batch == Some(Batch::Pipeline) && is_subscribed,
+        Scope::Keys | Scope::Node => batch.is_some(),
     }
+}
 
-    /// True if a command must wait until its connection's pending commands are answered. Called only if
-    /// commands are pending. Under `pipeline-order connection`, commands with keys use `choose_keyed_path`
-    /// instead.
-    #[inline]
-    pub(super) fn must_wait_for_pipeline(
-        &mut self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
-        let (index, batch, is_subscribed) = (client.database(), client.batch(), client.subscribed());
-        // The previous message has waited for all other commands, and a node's messages stay in order.
-        let continues_publishing = client.current().is_publish() && spec.is_publish() && !is_subscribed;
-        match spec.scope {
-            _ if self.env.config().pipeline_order == PipelineOrder::Strict => true,
-            _ if is_pipeline_barrier(spec) => !continues_publishing,
-            Scope::Cluster | Scope::Script => true,
-            Scope::Keys
-                if args.len() > 2
-                    && spec.may_name_several_keys()
-                    && self.only_group(index, spec, args).is_none() =>
-            {
-                true
-            }
-            // A pending script may publish to this client.
-            Scope::Connection => batch == Some(Batch::Pipeline) && is_subscribed,
-            Scope::Keys | Scope::Node => batch.is_some(),
-        }
+/// The group that has all keys of a command, if there is one.
+#[inline]
+fn only_group(raft: &MultiRaft, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> Option<GroupId> {
+    if let Some(own) = raft.local_group_at(index) {
+        return Some(own);
     }
+    if let Some(key) = spec.only_key(args) {
+        return Some(raft.view().slots.group_of_key(key));
+    }
+    let mut groups = spec.keys(args).into_iter().map(|key| raft.view().slots.group_of_key(key));
+    let group = groups.next().unwrap_or(GroupId(1));
+    let has_all = groups.all(|other| other == group)
+        && spec.key_patterns(args).iter().all(|pattern| group_of_pattern(raft, pattern) == Some(group));
+    has_all.then_some(group)
+}
 
-    /// The group that has all keys of a command, if there is one.
-    #[inline]
-    fn only_group(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> Option<GroupId> {
-        if let Some(own) = self.raft.local_group_at(index) {
-            return Some(own);
-        }
-        if let Some(key) = spec.only_key(args) {
-            return Some(self.raft.view().slots.group_of_key(key));
-        }
-        let mut groups = spec.keys(args).into_iter().map(|key| self.raft.view().slots.group_of_key(key));
-        let group = groups.next().unwrap_or(GroupId(1));
-        let has_all = groups.all(|other| other == group)
-            && spec.key_patterns(args).iter().all(|pattern| self.group_of_pattern(pattern) == Some(group));
-        has_all.then_some(group)
+/// The group that is certain to have all keys that a `*` pattern can expand to: because of a hash tag
+/// before the `*`, or because there is only one shard.
+fn group_of_pattern(raft: &MultiRaft, pattern: &[u8]) -> Option<GroupId> {
+    // With cold values, only an optimistic transaction can find out which matching keys must be loaded.
+    if raft.has_value_caches() {
+        return None;
     }
-
-    /// The group that is certain to have all keys that a `*` pattern can expand to: because of a hash tag
-    /// before the `*`, or because there is only one shard.
-    fn group_of_pattern(&self, pattern: &[u8]) -> Option<GroupId> {
-        // With cold values, only an optimistic transaction can find out which matching keys must be loaded.
-        if self.raft.has_value_caches() {
-            return None;
-        }
-        if let [group] = self.raft.view().shards[..] {
-            return Some(group);
-        }
-        base::slot::slot_of_pattern(pattern).map(|slot| self.raft.view().slots.group_of(slot))
+    if let [group] = raft.view().shards[..] {
+        return Some(group);
     }
+    base::slot::slot_of_pattern(pattern).map(|slot| raft.view().slots.group_of(slot))
 }
 
 /// True if a command must wait until all earlier commands of its connection are answered. Such a command

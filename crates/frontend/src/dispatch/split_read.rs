@@ -8,7 +8,8 @@
 //! none.
 
 use crate::connection::Client;
-use crate::frontend::Frontend;
+use crate::connection::prefetch::prefetch_keys;
+use crate::dispatch::read::ShardReader;
 use coordinator::split::{Split, merge};
 use env::Io;
 use env::request::ConnectionId;
@@ -16,7 +17,7 @@ use env::trace::record::Kind;
 use shard::op::Invocation;
 use smallvec::SmallVec;
 
-impl Frontend<'_> {
+impl ShardReader<'_> {
     /// Executes a read at once if every shard can serve its part now. Returns whether it did. The connection
     /// must have no pending command, except for held replies.
     pub(super) fn read_at_local_leaders(
@@ -41,7 +42,7 @@ impl Frontend<'_> {
         }
         base::mark!("cross_shard_read_in_one_step");
         self.env.counters_mut().transactions.reads += 1;
-        self.prefetch_keys(invocation.database, &invocation.args[1..]);
+        prefetch_keys(self.raft, invocation.database, &invocation.args[1..]);
         let (mut output, mut ranges) = (Vec::new(), SmallVec::<_, 16>::new());
         for ((group, part), read) in parts.into_iter().zip(&reads) {
             let start = output.len();
@@ -50,7 +51,7 @@ impl Frontend<'_> {
             self.trace_read(connection, group, Kind::Read, 0);
             // Each shard meters only its own part of the reply, so the total is checked here.
             if let Err(error) = self.raft.check_reply_size(self.env, output.len()) {
-                self.reply_error(connection, error);
+                self.connections.reply_error(connection, error);
                 return true;
             }
         }

@@ -1,15 +1,17 @@
 //! JOB START: parses the options, and checks what the gateway can. The catalog checks the rest.
 
+use super::JobCommands;
 use crate::connection::reply::CommandResult;
-use crate::frontend::Frontend;
-use crate::scripts::Purpose;
+use crate::scripts::{Purpose, check_library_memory};
 use base::database::Kind;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX, looks_like_option};
 use catalog::state::databases::is_available;
 use command::args::is;
+use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 
 /// A function name is cut to this length, which no function exceeds, so that a huge argument isn't logged.
 const FUNCTION_BYTES_MAX: usize = 4096;
@@ -22,11 +24,11 @@ enum Library {
     Loaded(Bytes),
 }
 
-impl Frontend<'_> {
+impl JobCommands<'_> {
     pub(super) fn start_job(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (name, (mut spec, library)) = (name(args[2])?, parse(args[3], &args[4..])?);
         if matches!(library, Some(Library::Loaded(_))) {
-            self.check_library_memory()?;
+            check_library_memory(self.connections, self.env, self.raft)?;
         }
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         // A job sees all key names and runs a function, so its user needs SCAN and FCALL. A job that brings
@@ -44,36 +46,36 @@ impl Frontend<'_> {
         if let Some(error) = self.available.initial_sync_error(self.env, spec.database) {
             return Err(error.into());
         }
-        self.check_same_copy(&name, &spec)?;
+        check_same_copy(self.env, self.raft, &name, &spec)?;
         let spec = Box::new(spec);
         match library {
             Some(Library::Own(code)) => {
-                self.load_libraries(connection, vec![code], Purpose::Job { name, spec })
+                self.loader().load_libraries(connection, vec![code], Purpose::Job { name, spec })
             }
             Some(Library::Loaded(code)) => {
-                self.load_libraries(connection, vec![code], Purpose::LoadForJob { name, spec })
+                self.loader().load_libraries(connection, vec![code], Purpose::LoadForJob { name, spec })
             }
             None => {
                 let start = JobChange::Start { name, spec, gateway: self.env.me(), library: None };
-                self.change_catalog(connection, args, &CatalogCommand::Job(start));
+                self.changer().change_catalog(connection, args, &CatalogCommand::Job(start));
             }
         }
         Ok(())
     }
+}
 
-    /// Fails if a job of this name exists for another node's copy of a local database. All copies share one
-    /// id, so the catalog would mistake the new job for a repeated start of the existing job.
-    fn check_same_copy(&self, name: &str, spec: &JobSpec) -> Result<(), String> {
-        let known = self.raft.catalog().and_then(|catalog| catalog.jobs().named(name.as_bytes()));
-        let known =
-            known.filter(|job| job.definition.spec.database == spec.database && !is_available(spec.database));
-        match known.and_then(|job| job.node) {
-            Some(node) if node != self.env.me() => Err(format!(
-                "ERR job '{name}' exists for node {node}'s copy of this local database: choose another name, or \
-                 remove it with JOB DELETE"
-            )),
-            _ => Ok(()),
-        }
+/// Fails if a job of this name exists for another node's copy of a local database. All copies share one
+/// id, so the catalog would mistake the new job for a repeated start of the existing job.
+fn check_same_copy(env: &Env, raft: &MultiRaft, name: &str, spec: &JobSpec) -> Result<(), String> {
+    let known = raft.catalog().and_then(|catalog| catalog.jobs().named(name.as_bytes()));
+    let known =
+        known.filter(|job| job.definition.spec.database == spec.database && !is_available(spec.database));
+    match known.and_then(|job| job.node) {
+        Some(node) if node != env.me() => Err(format!(
+            "ERR job '{name}' exists for node {node}'s copy of this local database: choose another name, or \
+             remove it with JOB DELETE"
+        )),
+        _ => Ok(()),
     }
 }
 

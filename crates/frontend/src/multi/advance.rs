@@ -3,9 +3,10 @@
 //! script cache is rolled back after the commit.
 
 use super::QueuedCommands;
-use crate::frontend::Frontend;
 use bytes::Bytes;
 use command::{Spec, id};
+use coordinator::Coordinator;
+use multiraft::MultiRaft;
 use script::Sha;
 
 /// Whether a command reports the number of keys, among other figures.
@@ -29,17 +30,19 @@ impl QueuedCommands {
     }
 }
 
-impl Frontend<'_> {
-    /// The scripts that a transaction will add to the cache. Empty if no command inspects the cache.
-    pub(super) fn new_scripts(&mut self, queued: &QueuedCommands) -> Vec<Sha> {
-        if !queued.inspects_scripts() {
-            return Vec::new();
-        }
-        let sources = queued.commands.iter().filter_map(|(spec, args)| match spec.id {
-            id::SCRIPT_LOAD => args.get(2),
-            _ => cached_source(spec, args),
-        });
-        let hashes = sources.map(|source| Sha::of(source));
-        hashes.filter(|sha| self.coordinator.script_source(self.raft, *sha).is_none()).collect()
+/// The scripts that a transaction will add to the cache. Empty if no command inspects the cache.
+pub(super) fn scripts_to_cache(
+    raft: &MultiRaft,
+    coordinator: &mut Coordinator,
+    queued: &QueuedCommands,
+) -> Vec<Sha> {
+    if !queued.inspects_scripts() {
+        return Vec::new();
     }
+    let sources = queued.commands.iter().filter_map(|(spec, args)| match spec.id {
+        id::SCRIPT_LOAD => args.get(2),
+        _ => cached_source(spec, args),
+    });
+    let hashes = sources.map(|source| Sha::of(source));
+    hashes.filter(|sha| coordinator.script_source(raft, *sha).is_none()).collect()
 }

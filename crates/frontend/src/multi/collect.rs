@@ -4,7 +4,9 @@
 use super::plan::ExecPlan;
 use super::{KeptTransaction, QueuedCommands, ReplyPart};
 use crate::broadcast::message_of;
+use crate::dispatch::route::route_command;
 use crate::frontend::Frontend;
+use crate::multi::exec::exec_shortage;
 use base::DatabaseIndex;
 use command::Scope;
 use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC, Queued};
@@ -32,8 +34,8 @@ impl Frontend<'_> {
             !client.subscribed() && queued.commands.iter().all(|(spec, _)| spec.scope != Scope::Script);
         let joins = queued.commands.iter().all(|(spec, args)| {
             let args = args_of(args);
-            let route = (spec.scope == Scope::Keys).then(|| self.route(index, spec, &args));
-            self.acl_denial(connection, spec, &args).is_none()
+            let route = (spec.scope == Scope::Keys).then(|| route_command(self.raft, index, spec, &args));
+            self.connections.acl_denial(connection, spec, &args).is_none()
                 && match spec.scope {
                     Scope::Keys | Scope::Script => {
                         self.joins_pipeline(connection, spec, &args, route.as_ref())
@@ -61,7 +63,7 @@ impl Frontend<'_> {
                     );
                 }
             }
-            Err(error) => self.reply_error(connection, error),
+            Err(error) => self.connections.reply_error(connection, error),
         }
     }
 
@@ -73,11 +75,11 @@ impl Frontend<'_> {
         protocol: Protocol,
         queued: &QueuedCommands,
     ) -> Result<ReplyTicket, String> {
-        self.shortage(queued).map_or(Ok(()), Err)?;
+        exec_shortage(self.connections, self.env, self.raft, self.coordinator, queued).map_or(Ok(()), Err)?;
         let (denied, protocols) = (vec![None; queued.commands.len()], vec![protocol; queued.commands.len()]);
-        let routes = self.route_transaction(index, queued, &denied)?;
+        let routes = self.planner().route_transaction(index, queued, &denied)?;
         let ExecPlan { shards, parts: layout, .. } =
-            self.plan_transaction(queued, &denied, &routes, &[], index, &protocols)?;
+            self.planner().plan_transaction(queued, &denied, &routes, &[], index, &protocols)?;
         let mut by_shard: BTreeMap<_, _> =
             shards.iter().map(|(group, part)| (*group, part.commands.iter())).collect();
         let (local, mut commands, mut parts) = (self.raft.local_group_at(index), Vec::new(), Vec::new());
@@ -86,7 +88,7 @@ impl Frontend<'_> {
                 commands.push(Queued::Publish(spec, message_of(spec, &args_of(args))));
                 continue;
             };
-            self.record_key_accesses(index, spec, &args_of(args));
+            self.state.history.record_key_accesses(self.raft, index, spec, &args_of(args));
             commands.push(Queued::OnKeys(Merged { spec, protocol, parts: groups.len(), merge }));
             for group in groups {
                 let part = by_shard.get_mut(&group).and_then(Iterator::next).expect("the plan has each part");

@@ -4,7 +4,10 @@ use super::conflicts::{Cause, Changes, Use, UsedKeys};
 use super::subscriptions::ChangedSubscriptions;
 use crate::commands::connection::Hello;
 use crate::commands::scripting::libraries_in_dump;
-use crate::frontend::Frontend;
+use crate::databases::database_index_of;
+use crate::indexes::index_prefixes;
+use crate::multi::plan::Planner;
+use crate::swap::parse_swap;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex};
 use bytes::Bytes;
@@ -56,7 +59,7 @@ pub(super) struct Earlier<'a> {
     pub(super) subscriptions: ChangedSubscriptions,
 }
 
-impl Frontend<'_> {
+impl Planner<'_> {
     pub(super) fn record_connection_effect<'a>(
         &self,
         earlier: &mut Earlier<'a>,
@@ -64,9 +67,8 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&'a [u8]],
     ) {
-        let user_of = |name: &[u8]| {
-            earlier.users.get(name).or_else(|| Some(self.state.users.get(name)?.user())).cloned()
-        };
+        let user_of =
+            |name: &[u8]| earlier.users.get(name).or_else(|| Some(self.users.get(name)?.user())).cloned();
         let access =
             |name: &[u8], user| (Arc::new(Access::new(Bytes::copy_from_slice(name), user)), spec.name);
         let (credentials, protocol) = match (spec.id, args) {
@@ -146,8 +148,7 @@ impl Frontend<'_> {
                 resp::number::parse_integer(args[2]).map(Use::Slot).into_iter().for_each(record)
             }
             id::CLUSTER_SLOT_STATS => record(Use::Prefix(Vec::new())),
-            id::FT_INFO => self
-                .index_prefixes(database, args[1])
+            id::FT_INFO => index_prefixes(self.raft, database, args[1])
                 .into_iter()
                 .flatten()
                 .cloned()
@@ -187,7 +188,7 @@ impl Frontend<'_> {
         // A name moves with its database.
         let index_of = |arg| {
             database_index(arg).ok().or_else(|| {
-                let index = self.database_index_of(arg)?;
+                let index = database_index_of(self.raft, arg)?;
                 let moved = earlier
                     .mapping
                     .iter()
@@ -200,13 +201,13 @@ impl Frontend<'_> {
         };
         let replaced = match (spec.id, args) {
             (id::SWAPDB, _) => {
-                let pair @ Pair(a, b) = self.parse_swap(args).ok()??;
+                let pair @ Pair(a, b) = parse_swap(self.raft, args).ok()??;
                 let (of_a, of_b) = database_at(a).zip(database_at(b))?;
                 earlier.mapping.extend([(a, (Some(of_b), spec.name)), (b, (Some(of_a), spec.name))]);
                 return Some(pair);
             }
             (id::SELECT, [_, arg]) => {
-                match self.database_index_of(arg).and_then(|it| self.raft.database(it)) {
+                match database_index_of(self.raft, arg).and_then(|it| self.raft.database(it)) {
                     Some(planned) => {
                         (earlier.selected, earlier.new_selection) = ((index_of(arg)?, Some(planned)), None)
                     }

@@ -3,18 +3,23 @@
 use super::order::Ordered;
 use super::plan::{ExecPlan, exec_abort};
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
+use crate::connection::Connections;
 use crate::connection::oversized::NO_ROOM;
 use crate::frontend::Frontend;
+use crate::multi::advance::scripts_to_cache;
+use crate::tracking::Invalidator;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
+use coordinator::Coordinator;
 use coordinator::commit::flush_marks::add_flush_marks;
 use coordinator::commit::has_writes;
 use coordinator::commit::pipeline::OPTIMISTIC;
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::Replies;
-use env::Io;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use resp::Writer;
 use shard::errors::{NO_REPLICAS, OUT_OF_MEMORY, RequestError};
 use shard::op::{Op, Transaction, args_of};
@@ -24,6 +29,32 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 type Guards = BTreeMap<usize, Arc<dyn CallGuard>>;
+
+impl Invalidator<'_> {
+    /// Applies CLIENT TRACKING to the reads and writes of the transaction that is being submitted.
+    fn track_transaction(&mut self, connection: ConnectionId, index: DatabaseIndex, queued: &QueuedCommands) {
+        if queued.commands.iter().any(|(spec, _)| spec.scope == Scope::Script) {
+            self.track_script_reply(connection);
+        }
+        let is_of_data =
+            |spec: &Spec| spec.scope == Scope::Keys || (spec.scope == Scope::Cluster && spec.is_write());
+        for (spec, owned) in queued.commands.iter().filter(|(spec, _)| is_of_data(spec)) {
+            let args = args_of(owned);
+            let keys = spec.keys(&args);
+            let observed = keys
+                .iter()
+                .all(|key| self.tracking.observes_changes(self.raft, self.raft.group_at(index, key)));
+            if spec.is_write() {
+                self.track_write(connection, observed, spec, &args);
+            } else if self.track_read(connection, spec, &args) {
+                self.connections.track_reply(connection);
+                if !observed {
+                    self.invalidate_read(connection, spec, &args);
+                }
+            }
+        }
+    }
+}
 
 impl Frontend<'_> {
     /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that no other
@@ -36,8 +67,10 @@ impl Frontend<'_> {
         let Some(queued) = client.transaction.commands.take_if(|queued| swaps && !queued.aborted) else {
             return Ok(false);
         };
-        let result = match self.check_order(connection, &queued) {
-            Ok(Ordered { pairs, .. }) if !pairs.is_empty() => self.prepare_swap(connection, pairs, has_keys),
+        let result = match self.planner().check_order(connection, &queued) {
+            Ok(Ordered { pairs, .. }) if !pairs.is_empty() => {
+                self.swapper().prepare_swap(connection, pairs, has_keys)
+            }
             _ => Ok(true),
         };
         if let Some(client) = self.connections.get(connection) {
@@ -54,14 +87,16 @@ impl Frontend<'_> {
         let watched = std::mem::take(&mut client.transaction.watched);
         if queued.is_dropped {
             return self
+                .connections
                 .reply_error(connection, format!("EXECABORT Transaction discarded because of: {NO_ROOM}"));
         }
         if queued.aborted {
-            self.reply_error(connection, "EXECABORT Transaction discarded because of previous errors.");
+            self.connections
+                .reply_error(connection, "EXECABORT Transaction discarded because of previous errors.");
             return;
         }
-        if let Some(why) = self.shortage(&queued) {
-            return self.reply_error(connection, why);
+        if let Some(why) = exec_shortage(self.connections, self.env, self.raft, self.coordinator, &queued) {
+            return self.connections.reply_error(connection, why);
         }
         // A swap counts as a change of the watched keys, even if a second swap has undone it.
         let is_same_database = |key: &WatchedKey| {
@@ -72,28 +107,30 @@ impl Frontend<'_> {
             self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }
-        let new_scripts = self.new_scripts(&queued);
-        let ordered = match self.check_order(connection, &queued) {
+        let new_scripts = scripts_to_cache(self.raft, self.coordinator, &queued);
+        let ordered = match self.planner().check_order(connection, &queued) {
             Ok(ordered) => ordered,
-            Err(why) => return self.reply_error(connection, exec_abort(&why)),
+            Err(why) => return self.connections.reply_error(connection, exec_abort(&why)),
         };
         let Ordered { denied, protocols, loaded_scripts, .. } = &ordered;
         loaded_scripts.iter().for_each(|text| _ = self.coordinator.cache_script(self.raft, text));
-        let mut routes = match self.route_transaction(database, &queued, denied) {
+        let mut routes = match self.planner().route_transaction(database, &queued, denied) {
             Ok(routes) => routes,
-            Err(error) => return self.reply_error(connection, error),
+            Err(error) => return self.connections.reply_error(connection, error),
         };
         self.prepare_searches(connection, &queued, denied, &mut routes);
         let ExecPlan { mut parts, mut shards, merges } =
-            match self.plan_transaction(&queued, denied, &routes, &watched, database, protocols) {
+            match self.planner().plan_transaction(&queued, denied, &routes, &watched, database, protocols) {
                 Ok(plan) => plan,
-                Err(error) => return self.reply_error(connection, error),
+                Err(error) => return self.connections.reply_error(connection, error),
             };
         for ((spec, owned), _) in queued.commands.iter().zip(denied).filter(|(_, denied)| denied.is_none()) {
-            self.record_key_accesses(database, spec, &args_of(owned));
+            self.state.history.record_key_accesses(self.raft, database, spec, &args_of(owned));
         }
         self.place_ordered_parts(connection, &queued, &ordered, &mut parts);
-        if let Some((group, receipt)) = self.swap_receipt_of(connection) {
+        if let Some((group, receipt)) =
+            self.state.swaps.swap_receipt_of(self.connections, self.raft, connection)
+        {
             shards.entry(group).or_default().receipts.push(receipt);
         }
         add_flush_marks(self.env, self.raft, &mut shards);
@@ -110,11 +147,16 @@ impl Frontend<'_> {
             );
         }
         self.connections.suspend(connection);
-        let tracked = self.caches_replies(connection);
+        let tracked = self.state.tracking.caches_replies(self.connections, connection);
         if !self.state.tracking.is_empty() {
-            self.track_transaction(connection, database, &queued);
+            self.invalidator().track_transaction(connection, database, &queued);
         }
-        let epoch = self.client_epoch(connection, self.raft.database(database).unwrap_or_default());
+        let epoch = self.state.swaps.client_epoch(
+            self.connections,
+            self.raft,
+            connection,
+            self.raft.database(database).unwrap_or_default(),
+        );
         for part in shards.values_mut() {
             part.epoch = epoch;
             part.commands.iter_mut().for_each(|command| command.epoch = epoch);
@@ -127,21 +169,6 @@ impl Frontend<'_> {
         }
     }
 
-    /// The error for a transaction that lacks replicas for a write, or memory for a script. The shards check
-    /// the memory for all other commands.
-    pub(super) fn shortage(&mut self, queued: &QueuedCommands) -> Option<String> {
-        let abort = |why| format!("EXECABORT Transaction discarded because of: {why}");
-        if self.raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
-            return Some(abort(NO_REPLICAS));
-        }
-        let mut scripts = queued.commands.iter().filter(|(spec, _)| spec.scope == Scope::Script).peekable();
-        scripts.peek()?;
-        self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let is_refused = self.raft.is_out_of_memory()
-            && scripts.any(|(spec, args)| self.coordinator.script_needs_memory(self.raft, spec, &args[1]));
-        is_refused.then(|| abort(OUT_OF_MEMORY))
-    }
-
     /// Replaces the reply parts of prepared SWAPDB commands, and of key counts read before the commit.
     fn place_ordered_parts(
         &mut self,
@@ -150,7 +177,9 @@ impl Frontend<'_> {
         ordered: &Ordered,
         parts: &mut [ReplyPart],
     ) {
-        for &(position, count) in ordered.swaps.iter().filter(|_| self.has_prepared_swap(connection)) {
+        for &(position, count) in
+            ordered.swaps.iter().filter(|_| self.state.swaps.has_prepared_swap(self.connections, connection))
+        {
             let (spec, args) = &queued.commands[position];
             parts[position] = ReplyPart::Swap(spec, args.clone(), count);
         }
@@ -158,7 +187,7 @@ impl Frontend<'_> {
             let ((spec, args), protocol) = (&queued.commands[position], ordered.protocols[position]);
             parts[position] = ReplyPart::Ready(
                 spec,
-                self.reply_with_key_counts(connection, protocol, spec, &args_of(args), None),
+                self.inspector().reply_with_key_counts(connection, protocol, spec, &args_of(args), None),
             );
         }
     }
@@ -178,7 +207,7 @@ impl Frontend<'_> {
             let watched = shards.values().flat_map(|part| &part.watched);
             let watched =
                 watched.map(|of| (of.database, Bytes::copy_from_slice(of.key), of.version)).collect();
-            let user = self.restricted_user(ticket.connection());
+            let user = self.connections.restricted_user(ticket.connection());
             let plan = Plan {
                 owner: OccOwner::Exec(ticket),
                 since: self.connections.timeout_start(ticket),
@@ -210,28 +239,27 @@ impl Frontend<'_> {
             self.read(group, Waiter::Exec(ticket), &op);
         }
     }
+}
 
-    /// Applies CLIENT TRACKING to the reads and writes of the transaction that is being submitted.
-    fn track_transaction(&mut self, connection: ConnectionId, index: DatabaseIndex, queued: &QueuedCommands) {
-        if queued.commands.iter().any(|(spec, _)| spec.scope == Scope::Script) {
-            self.track_script_reply(connection);
-        }
-        let is_of_data =
-            |spec: &Spec| spec.scope == Scope::Keys || (spec.scope == Scope::Cluster && spec.is_write());
-        for (spec, owned) in queued.commands.iter().filter(|(spec, _)| is_of_data(spec)) {
-            let args = args_of(owned);
-            let keys = spec.keys(&args);
-            let observed = keys.iter().all(|key| self.observes_changes(self.raft.group_at(index, key)));
-            if spec.is_write() {
-                self.track_write(connection, observed, spec, &args);
-            } else if self.track_read(connection, spec, &args) {
-                self.connections.track_reply(connection);
-                if !observed {
-                    self.invalidate_read(connection, spec, &args);
-                }
-            }
-        }
+/// The error for a transaction that lacks replicas for a write, or memory for a script. The shards check
+/// the memory for all other commands.
+pub(super) fn exec_shortage(
+    connections: &mut Connections,
+    env: &mut Env,
+    raft: &mut MultiRaft,
+    coordinator: &mut Coordinator,
+    queued: &QueuedCommands,
+) -> Option<String> {
+    let abort = |why| format!("EXECABORT Transaction discarded because of: {why}");
+    if raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
+        return Some(abort(NO_REPLICAS));
     }
+    let mut scripts = queued.commands.iter().filter(|(spec, _)| spec.scope == Scope::Script).peekable();
+    scripts.peek()?;
+    raft.free_memory(&mut Io::new(env, connections));
+    let is_refused = raft.is_out_of_memory()
+        && scripts.any(|(spec, args)| coordinator.script_needs_memory(raft, spec, &args[1]));
+    is_refused.then(|| abort(OUT_OF_MEMORY))
 }
 
 /// Renumbers guards from positions in the queue to positions among the commands on keys.

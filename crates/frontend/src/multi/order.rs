@@ -10,7 +10,8 @@ use super::QueuedCommands;
 use super::advance::counts_keys;
 use super::conflicts::{Cause, ScriptGuard, Use, refusal};
 use super::effects::Earlier;
-use crate::frontend::Frontend;
+use crate::databases::database_index_of;
+use crate::multi::plan::Planner;
 use bytes::Bytes;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::state::swaps::Pair;
@@ -44,7 +45,7 @@ pub(super) struct Ordered {
     pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
 }
 
-impl Frontend<'_> {
+impl Planner<'_> {
     /// Predicts the state at each command of a client's transaction. The error is the reason to refuse it.
     pub(super) fn check_order(
         &mut self,
@@ -61,7 +62,7 @@ impl Frontend<'_> {
             let args = args_of(owned);
             let denied = match &earlier.user {
                 Some((user, _)) => user.check(spec, &args).err(),
-                None => self.acl_denial(connection, spec, &args),
+                None => self.connections.acl_denial(connection, spec, &args),
             };
             ordered.denied.push(denied);
             ordered.protocols.push(earlier.protocol.unwrap_or(protocol));
@@ -71,7 +72,7 @@ impl Frontend<'_> {
             if matches!(spec.scope, Scope::Connection | Scope::Node) {
                 has_effects = true;
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
-                earlier.subscriptions.record(&self.state.subscriptions, client, spec, owned);
+                earlier.subscriptions.record(&*self.subscriptions, client, spec, owned);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args);
@@ -173,7 +174,7 @@ impl Frontend<'_> {
         } else if !earlier.has_changes && earlier.user.is_none() {
             ordered.in_advance.push(position);
         } else if spec.id != id::INFO || args.iter().any(|arg| is(arg, "keyspace")) {
-            let named = (spec.id == id::DATABASE_INFO).then(|| self.database_index_of(args[2]));
+            let named = (spec.id == id::DATABASE_INFO).then(|| database_index_of(self.raft, args[2]));
             let is_counted =
                 |id| named.is_none_or(|index| index.and_then(|it| self.raft.database(it)) == Some(id));
             for database in self.raft.view().databases.iter().flatten().filter(|id| is_counted(**id)) {

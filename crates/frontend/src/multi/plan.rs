@@ -2,19 +2,27 @@
 //! reply.
 
 use super::{QueuedCommands, ReplyPart, WatchedKey};
+use crate::auth::Users;
+use crate::connection::Connections;
 use crate::cross_shard::scatter::{check_args, shard_of_scan};
-use crate::dispatch::route::Route;
+use crate::databases::{database_index_of, invocation_in};
+use crate::dispatch::route::{Route, route_command};
 use crate::frontend::Frontend;
+use crate::pubsub::Subscriptions;
 use crate::scripts::map_reduce::{NOT_IN_MULTI, is_map_reduce};
 use crate::search::Prepared;
+use available::Replicator;
 use base::{DatabaseIndex, GroupId};
 use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
 use catalog::state::databases::have_same_mode;
 use command::{Scope, Spec, id};
+use coordinator::Coordinator;
 use coordinator::commit::pipeline::OPTIMISTIC;
 use coordinator::split::{Merge, Split};
+use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use resp::Protocol;
 use shard::op::{Args, Invocation, Transaction, Watched, args_of};
 use smallvec::SmallVec;
@@ -56,7 +64,19 @@ impl<'a> ExecPlan<'a> {
     }
 }
 
-impl Frontend<'_> {
+/// A handle that works out how a transaction will run. It submits nothing, and sends no reply.
+#[derive(Debug)]
+pub(crate) struct Planner<'a> {
+    pub(crate) users: &'a Users,
+    pub(crate) subscriptions: &'a Subscriptions,
+    pub(crate) connections: &'a Connections,
+    pub(crate) env: &'a Env,
+    pub(crate) raft: &'a MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+    pub(crate) available: &'a Replicator,
+}
+
+impl Planner<'_> {
     /// Routes each queued command. The error is the client's reply.
     pub(super) fn route_transaction<'a>(
         &self,
@@ -77,9 +97,9 @@ impl Frontend<'_> {
             Scope::Cluster if spec.group == command::spec::Group::Search => Ok(ExecRoute::Node),
             Scope::Cluster if let Some(alone) = alone => Ok(ExecRoute::One(alone)),
             Scope::Cluster => check_args(spec, args)
-                .map(|()| self.route_over_all(spec, args))
+                .map(|()| route_over_all(self.raft, spec, args))
                 .map_err(|error| error.text().into_owned()),
-            Scope::Keys => match self.route(index, spec, args) {
+            Scope::Keys => match route_command(self.raft, index, spec, args) {
                 Route::One(group) => Ok(ExecRoute::One(group)),
                 route if route.is_optimistic(spec) => Ok(ExecRoute::Optimistic),
                 Route::Split(split) => Ok(ExecRoute::Split(split)),
@@ -113,46 +133,6 @@ impl Frontend<'_> {
         Ok(routes)
     }
 
-    /// Replaces the routes of a transaction's valid searches with `ExecRoute::Search`.
-    pub(super) fn prepare_searches(
-        &mut self,
-        connection: ConnectionId,
-        queued: &QueuedCommands,
-        denied: &[Option<Denied>],
-        routes: &mut [ExecRoute<'_>],
-    ) {
-        let Some(mut index) = self.connections.get(connection).map(|client| client.database()) else {
-            return;
-        };
-        for (((spec, owned), _), route) in
-            queued.commands.iter().zip(denied).zip(routes).filter(|((_, denied), _)| denied.is_none())
-        {
-            if spec.id == id::SELECT {
-                index = self
-                    .database_index_of(&owned[1])
-                    .filter(|it| self.raft.database(*it).is_some())
-                    .unwrap_or(index);
-            } else if (spec.group, spec.scope) == (command::spec::Group::Search, Scope::Cluster)
-                && let Ok(prepared) = self.prepare_search(connection, index, spec, &args_of(owned))
-            {
-                let pin = prepared.pin_args();
-                *route = ExecRoute::Search(Box::new(prepared), pin);
-            }
-        }
-    }
-
-    fn route_over_all<'a>(&self, spec: &Spec, args: &[&[u8]]) -> ExecRoute<'a> {
-        match spec.id {
-            id::SCAN => {
-                let group =
-                    shard_of_scan(args, &self.raft.view().slots).unwrap_or(self.raft.view().shards[0]);
-                ExecRoute::All(vec![group], Merge::Scattered(self.raft.view().first_slot_after(group)))
-            }
-            _ if spec.is_write() => ExecRoute::All(self.raft.view().shards.clone(), Merge::Same),
-            _ => ExecRoute::All(self.raft.view().shards.clone(), Merge::Scattered(None)),
-        }
-    }
-
     /// Builds the sub-transactions and the reply layout. The error is the client's reply.
     pub(super) fn plan_transaction<'a>(
         &self,
@@ -183,7 +163,7 @@ impl Frontend<'_> {
             }
             if matches!(route, ExecRoute::Node) {
                 if spec.id == id::SELECT
-                    && let Some(index) = self.database_index_of(args[1])
+                    && let Some(index) = database_index_of(self.raft, args[1])
                     && let Some(selected) = self.raft.database(index)
                 {
                     if self.raft.database(database).is_some_and(|before| !have_same_mode(before, selected)) {
@@ -201,9 +181,9 @@ impl Frontend<'_> {
                 plan.add_search(search, pin, self.raft.view().groups_of(search.database()));
                 continue;
             }
-            let invocation = self
-                .invocation_in(database, protocols[plan.parts.len()], spec, &args)
-                .map_err(|error| exec_abort(&error))?;
+            let invocation =
+                invocation_in(self.env, self.raft, database, protocols[plan.parts.len()], spec, &args)
+                    .map_err(|error| exec_abort(&error))?;
             let mut databases = SmallVec::<_, 1>::from([invocation.database]);
             if spec.id == id::FLUSHALL && !matches!(route, ExecRoute::Optimistic) {
                 // For a shard, FLUSHALL is one operation per database.
@@ -243,6 +223,46 @@ impl Frontend<'_> {
         }
         shard::op::expect_ranges(&mut plan.shards, &self.raft.view().slots);
         Ok(plan)
+    }
+}
+
+impl Frontend<'_> {
+    /// Replaces the routes of a transaction's valid searches with `ExecRoute::Search`.
+    pub(super) fn prepare_searches(
+        &mut self,
+        connection: ConnectionId,
+        queued: &QueuedCommands,
+        denied: &[Option<Denied>],
+        routes: &mut [ExecRoute<'_>],
+    ) {
+        let Some(mut index) = self.connections.get(connection).map(|client| client.database()) else {
+            return;
+        };
+        for (((spec, owned), _), route) in
+            queued.commands.iter().zip(denied).zip(routes).filter(|((_, denied), _)| denied.is_none())
+        {
+            if spec.id == id::SELECT {
+                index = database_index_of(self.raft, &owned[1])
+                    .filter(|it| self.raft.database(*it).is_some())
+                    .unwrap_or(index);
+            } else if (spec.group, spec.scope) == (command::spec::Group::Search, Scope::Cluster)
+                && let Ok(prepared) = self.prepare_search(connection, index, spec, &args_of(owned))
+            {
+                let pin = prepared.pin_args();
+                *route = ExecRoute::Search(Box::new(prepared), pin);
+            }
+        }
+    }
+}
+
+fn route_over_all<'a>(raft: &MultiRaft, spec: &Spec, args: &[&[u8]]) -> ExecRoute<'a> {
+    match spec.id {
+        id::SCAN => {
+            let group = shard_of_scan(args, &raft.view().slots).unwrap_or(raft.view().shards[0]);
+            ExecRoute::All(vec![group], Merge::Scattered(raft.view().first_slot_after(group)))
+        }
+        _ if spec.is_write() => ExecRoute::All(raft.view().shards.clone(), Merge::Same),
+        _ => ExecRoute::All(raft.view().shards.clone(), Merge::Scattered(None)),
     }
 }
 

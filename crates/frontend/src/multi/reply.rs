@@ -6,7 +6,9 @@ use super::order::may_read_mapping;
 use super::{KeptTransaction, MultiState, PendingExec, QueuedCommands, ReplyPart};
 use crate::auth::log::Context;
 use crate::connection::multipart::MultipartReply;
+use crate::flushes::{indexes_flushed_by, indexes_flushed_by_script};
 use crate::frontend::Frontend;
+use crate::tracking::Invalidator;
 use base::{DatabaseId, GroupId, Time};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
@@ -43,6 +45,22 @@ struct Assembly {
     caches_scripts: bool,
     /// When the timeout of the transaction's searches begins.
     since: Time,
+}
+
+impl Invalidator<'_> {
+    /// Invalidates the reads that follow CLIENT TRACKING or CLIENT CACHING in a transaction. They were
+    /// executed before that command and weren't tracked, so their replies must not be cached.
+    fn invalidate_untracked_reads(&mut self, connection: ConnectionId, queued: &QueuedCommands) {
+        let behind = queued
+            .commands
+            .iter()
+            .skip_while(|(spec, _)| !matches!(spec.id, id::CLIENT_TRACKING | id::CLIENT_CACHING));
+        for (spec, owned) in behind.filter(|(spec, _)| spec.is_readonly() || spec.scope == Scope::Script) {
+            if self.tracking.caches_replies(self.connections, connection) {
+                self.invalidate_read(connection, spec, &args_of(owned));
+            }
+        }
+    }
 }
 
 impl Frontend<'_> {
@@ -151,8 +169,8 @@ impl Frontend<'_> {
     /// Emits the effects of scripts whose client won't get their replies.
     fn emit_all_effects(&mut self, ticket: ReplyTicket, effects: Vec<ScriptEffects>) {
         for own in effects {
-            if let Some(change) = self.indexes_flushed_by_script(&own.flushed) {
-                self.drop_unawaited(change);
+            if let Some(change) = indexes_flushed_by_script(self.env, self.raft, &own.flushed) {
+                self.flusher().drop_unawaited(change);
             }
             self.emit_script_effects(Some(ticket), own);
         }
@@ -212,7 +230,7 @@ impl Frontend<'_> {
             }
         }
         if !self.state.tracking.is_empty() {
-            self.invalidate_untracked_reads(ticket.connection(), &assembly.queued);
+            self.invalidator().invalidate_untracked_reads(ticket.connection(), &assembly.queued);
         }
         self.connections.end_parts(assembly.reply);
     }
@@ -254,19 +272,22 @@ impl Frontend<'_> {
             ReplyPart::Denied(spec, owned, denied) => {
                 self.log_acl_denial(connection, spec, &args_of(&owned), denied, Context::Multi);
                 let from = self.connections.begin_part(parts, spec);
-                self.reply_error(connection, denied.text_at_exec(spec));
+                self.connections.reply_error(connection, denied.text_at_exec(spec));
                 self.connections.reject_part(parts, from);
             }
             ReplyPart::Ready(spec, reply) => self.connections.add_part(parts, spec, &reply),
             ReplyPart::Swap(spec, owned, count) => {
                 let from = self.connections.begin_part(parts, spec);
-                self.commit_swap(connection, &args_of(&owned), count);
+                self.swapper().commit_swap(connection, &args_of(&owned), count);
                 self.connections.end_part(parts, from);
             }
             ReplyPart::Node(spec, owned) => {
                 let args = args_of(&owned);
-                if let Some(error) =
-                    self.swap_order_error(connection).filter(|_| may_read_mapping(spec, &args))
+                if let Some(error) = self
+                    .state
+                    .swaps
+                    .swap_order_error(self.connections, self.raft, connection)
+                    .filter(|_| may_read_mapping(spec, &args))
                 {
                     return self.connections.add_part(parts, spec, error.as_bytes());
                 }
@@ -291,28 +312,16 @@ impl Frontend<'_> {
         effects: Option<&ScriptEffects>,
         reply: &[u8],
     ) {
-        let change = self.indexes_flushed_by(spec, database, reply);
-        let Some(change) = change.or_else(|| self.indexes_flushed_by_script(&effects?.flushed)) else {
+        let change = indexes_flushed_by(self.raft, spec, database, reply);
+        let Some(change) =
+            change.or_else(|| indexes_flushed_by_script(self.env, self.raft, &effects?.flushed))
+        else {
             return self.connections.add_part(&assembly.reply, spec, reply);
         };
         let from = self.connections.begin_part(&assembly.reply, spec);
         let ticket = self.connections.ticket(assembly.ticket.connection(), None);
-        self.drop_after_deletion(ticket, change, Some(Bytes::copy_from_slice(reply)));
+        self.changer().drop_after_deletion(ticket, change, Some(Bytes::copy_from_slice(reply)));
         self.connections.end_part(&assembly.reply, from);
-    }
-
-    /// Invalidates the reads that follow CLIENT TRACKING or CLIENT CACHING in a transaction. They were
-    /// executed before that command and weren't tracked, so their replies must not be cached.
-    fn invalidate_untracked_reads(&mut self, connection: ConnectionId, queued: &QueuedCommands) {
-        let behind = queued
-            .commands
-            .iter()
-            .skip_while(|(spec, _)| !matches!(spec.id, id::CLIENT_TRACKING | id::CLIENT_CACHING));
-        for (spec, owned) in behind.filter(|(spec, _)| spec.is_readonly() || spec.scope == Scope::Script) {
-            if self.caches_replies(connection) {
-                self.invalidate_read(connection, spec, &args_of(owned));
-            }
-        }
     }
 }
 

@@ -26,7 +26,7 @@ impl Frontend<'_> {
             let error = format!(
                 "ERR not watched: a client watches at most {WATCHED_MAX} keys (watched-keys-max); its earlier watches remain"
             );
-            return self.reply_error(connection, error);
+            return self.connections.reply_error(connection, error);
         }
         let mut keys: BTreeMap<GroupId, Args<'_>> = BTreeMap::new();
         for key in &args[1..] {

@@ -6,6 +6,7 @@ use command::{Spec, id};
 use coordinator::map_reduce::MapReduceCall;
 use env::Io;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use script::Flags;
 
 /// The keyword that replaces the number of keys.
@@ -24,7 +25,7 @@ impl Frontend<'_> {
     /// Starts an ALLSHARDS call, or replies with an error.
     pub(crate) fn call_map_reduce(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if let Err(error) = self.begin_map_reduce(connection, spec, args) {
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
         }
     }
 
@@ -42,8 +43,8 @@ impl Frontend<'_> {
         if !spec.is_readonly() {
             return Err("ERR ALLSHARDS takes FCALL_RO: what runs at every shard only reads".into());
         }
-        let (library, function) = self.read_only_function(function)?;
-        let (library_of_merge, merge) = self.read_only_function(merge)?;
+        let (library, function) = read_only_function(self.raft, function)?;
+        let (library_of_merge, merge) = read_only_function(self.raft, merge)?;
         if library != library_of_merge {
             return Err(format!("ERR '{function}' and '{merge}' aren't in the same library"));
         }
@@ -67,14 +68,14 @@ impl Frontend<'_> {
         );
         Ok(())
     }
+}
 
-    /// Looks up a function that must be read-only. Returns its library's source and its name.
-    fn read_only_function(&self, name: &[u8]) -> Result<(Bytes, String), String> {
-        let found = str::from_utf8(name).ok().and_then(|name| self.raft.catalog()?.scripts().function(name));
-        let (library, function) = found.ok_or("ERR Function not found")?;
-        if !function.flags.has(Flags::NO_WRITES) {
-            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
-        }
-        Ok((library.clone(), function.name.clone()))
+/// Looks up a function that must be read-only. Returns its library's source and its name.
+fn read_only_function(raft: &MultiRaft, name: &[u8]) -> Result<(Bytes, String), String> {
+    let found = str::from_utf8(name).ok().and_then(|name| raft.catalog()?.scripts().function(name));
+    let (library, function) = found.ok_or("ERR Function not found")?;
+    if !function.flags.has(Flags::NO_WRITES) {
+        return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
+    Ok((library.clone(), function.name.clone()))
 }

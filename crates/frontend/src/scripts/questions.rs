@@ -24,7 +24,7 @@ impl Frontend<'_> {
         match command::resolve(&args) {
             Ok(spec) if spec.id == id::INFO => {
                 let status = self.inspector().status(self.env.now());
-                writer.verbatim(*b"txt", self.info_text(status, &args[1..], None).as_bytes());
+                writer.verbatim(*b"txt", self.inspector().info_text(status, &args[1..], None).as_bytes());
             }
             Ok(spec) => match introspection_request(spec, &args[2..]) {
                 Some(request) => return self.broadcast_for_script(id, protocol, request),

@@ -143,10 +143,10 @@ impl Frontend<'_> {
         self.check_key_permissions(connection, index.spec, args, &schema)?;
         let cursors = &mut self.state.searches.cursors;
         let Some(cursor) = cursors.0.remove(&(id as u64)).filter(|_| !deletes) else {
-            return self.reply_ok(connection);
+            return self.reply(connection).ok();
         };
         let page = cursors.read(id as u64, Cursor { options, read_at: self.env.now(), ..cursor }, protocol);
-        self.reply_consumed(connection, |reply| reply.raw(&page));
+        self.connections.reply_consumed(connection, |reply| reply.raw(&page));
         Ok(())
     }
 }

@@ -1,7 +1,9 @@
 //! The commands that create, change, list and drop indexes and aliases.
 
+use super::{may_use_index, search_edition};
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
+use crate::indexes::{Rejection, index_table, knows_index, searchable_database};
 use base::DatabaseIndex;
 use bytes::Bytes;
 use catalog::Feature;
@@ -9,14 +11,11 @@ use catalog::command::CatalogCommand;
 use catalog::state::indexes::IndexChange;
 use command::args::is;
 use command::{Spec, id};
+use env::Env;
 use env::request::ConnectionId;
 use search::{Schema, shown};
 use shard::errors::OUT_OF_MEMORY;
 use shard::op::args_of;
-
-/// The error of `FT.DROPINDEX DD` if it fails after deleting keys, and before dropping the index.
-pub(crate) const INDEXES_REMAIN: &[u8] =
-    b"-UNKNOWN keys were deleted, but others and their index may remain, since a shard didn't answer; send the command again\r\n";
 
 impl Frontend<'_> {
     pub(super) fn definition_command(
@@ -48,7 +47,7 @@ impl Frontend<'_> {
                     }
                 }
             }
-            id::FT_ALIASDEL if !self.knows_index(index, spec, args) => {
+            id::FT_ALIASDEL if !knows_index(self.raft, index, spec, args) => {
                 return Err("ERR Alias does not exist".into());
             }
             id::FT_ALIASDEL => {
@@ -57,7 +56,7 @@ impl Frontend<'_> {
             }
             _ => self.change_of_index(connection, index, spec, args)?,
         };
-        self.change_catalog(connection, args, &CatalogCommand::Index(change));
+        self.changer().change_catalog(connection, args, &CatalogCommand::Index(change));
         Ok(())
     }
 
@@ -69,12 +68,12 @@ impl Frontend<'_> {
         index: DatabaseIndex,
         spec: &'static Spec,
         args: &[&[u8]],
-    ) -> Result<IndexChange, super::Rejection> {
+    ) -> Result<IndexChange, Rejection> {
         if spec.id == id::FT_ALTER {
             return self.alteration(connection, index, spec, args);
         }
         // The alias is taken away from its current index, so the user needs access to that index too.
-        if spec.id == id::FT_ALIASUPDATE && self.knows_index(index, spec, &[args[0], b"", args[1]]) {
+        if spec.id == id::FT_ALIASUPDATE && knows_index(self.raft, index, spec, &[args[0], b"", args[1]]) {
             self.prepare_search(connection, index, spec, &[args[0], args[1], args[1]])?;
         }
         let id = self.prepare_search(connection, index, spec, args)?.definition.id;
@@ -87,31 +86,19 @@ impl Frontend<'_> {
         index: DatabaseIndex,
         spec: &Spec,
         args: &[&[u8]],
-    ) -> Result<IndexChange, super::Rejection> {
-        let database = self.searchable_database(index, spec, args)?;
-        let schema = self.parse_schema(&args[2..])?;
+    ) -> Result<IndexChange, Rejection> {
+        let database = searchable_database(self.raft, index, spec, args)?;
+        let schema = parse_schema(self.env, &args[2..])?;
         self.check_key_permissions(connection, spec, args, &schema)?;
         if let Some(shortage) = self.raft.index_shortage(self.env, database, |key| schema.covers(key)) {
             return Err(shortage.into());
         }
-        let defaults = schema.new_defaults(self.search_edition());
+        let defaults = schema.new_defaults(search_edition(self.env));
         Ok(IndexChange::Create(
             database,
             Bytes::copy_from_slice(args[1]),
             owned(&defaults).chain(owned(&args[2..])).collect(),
         ))
-    }
-
-    fn parse_schema(&self, args: &[&[u8]]) -> Result<Schema, super::Rejection> {
-        let schema = Schema::parse(args).map_err(|error| error.to_string())?;
-        if schema.names_edition() && !self.env.supports(Feature::SearchEditions) {
-            let needed = Feature::SearchEditions.version();
-            return Err(format!(
-                "ERR EDITION needs cluster version {needed}: upgrade all nodes, and lift cluster-version-hold"
-            )
-            .into());
-        }
-        Ok(schema)
     }
 
     fn alteration(
@@ -120,7 +107,7 @@ impl Frontend<'_> {
         index: DatabaseIndex,
         spec: &'static Spec,
         args: &[&[u8]],
-    ) -> Result<IndexChange, super::Rejection> {
+    ) -> Result<IndexChange, Rejection> {
         let prepared = self.prepare_search(connection, index, spec, args)?;
         if !is(args[2], "SCHEMA") || !is(args[3], "ADD") {
             let option = shown(args[if is(args[2], "SCHEMA") { 3 } else { 2 }]);
@@ -129,10 +116,11 @@ impl Frontend<'_> {
             )
             .into());
         }
-        let found = self.index_table()?.find(prepared.database(), &prepared.name);
+        let found = index_table(self.raft)?.find(prepared.database(), &prepared.name);
         let before = found.map_or(&[][..], |(_, record)| &record.arguments);
         let arguments: Vec<Bytes> = before.iter().cloned().chain(owned(&args[4..])).collect();
-        if self.parse_schema(&args_of(&arguments))?.field_count() == prepared.definition.schema.field_count()
+        if parse_schema(self.env, &args_of(&arguments))?.field_count()
+            == prepared.definition.schema.field_count()
         {
             return Err("ERR Fields arguments are missing".into());
         }
@@ -146,21 +134,33 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        let database = self.searchable_database(index, spec, args)?;
+        let database = searchable_database(self.raft, index, spec, args)?;
         let is_permitted = |id| {
             self.raft
                 .index_definition(id)
-                .is_some_and(|it| self.may_use_index(connection, spec, args, &it.schema))
+                .is_some_and(|it| may_use_index(self.connections, connection, spec, args, &it.schema))
         };
-        let all = self.index_table()?.all();
+        let all = index_table(self.raft)?.all();
         let listed = all.filter(|(of, _, record)| *of == database && is_permitted(record.id));
         let names: Vec<Bytes> = listed.map(|(_, name, _)| name.clone()).collect();
-        self.reply(connection, |reply| {
+        self.reply(connection).with(|reply| {
             reply.set(names.len());
             names.iter().for_each(|name| reply.bulk(name));
         });
         Ok(())
     }
+}
+
+fn parse_schema(env: &Env, args: &[&[u8]]) -> Result<Schema, Rejection> {
+    let schema = Schema::parse(args).map_err(|error| error.to_string())?;
+    if schema.names_edition() && !env.supports(Feature::SearchEditions) {
+        let needed = Feature::SearchEditions.version();
+        return Err(format!(
+            "ERR EDITION needs cluster version {needed}: upgrade all nodes, and lift cluster-version-hold"
+        )
+        .into());
+    }
+    Ok(schema)
 }
 
 fn owned(args: &[&[u8]]) -> impl Iterator<Item = Bytes> {

@@ -2,11 +2,11 @@
 
 use super::Prepared;
 use super::cursors::Cursors;
-use super::flushes::Flushes;
 use super::rounds::{Action, Ready, Search, Searcher, error_reply};
 use super::shared_cut::SharedCuts;
 use crate::connection::Batch;
 use crate::frontend::Frontend;
+use crate::indexes::index_table;
 use base::{GroupId, Time};
 use bytes::Bytes;
 use catalog::state::indexes::{IndexChange, unknown_index};
@@ -18,13 +18,12 @@ use shard::errors::RequestError;
 use shard::op::args_of;
 use std::collections::BTreeMap;
 
-/// The state of all search commands: searches in progress, shared cuts, cursors and flushes.
+/// The state of all search commands: searches in progress, shared cuts and cursors.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
     active: BTreeMap<u64, Search>,
     pub(super) cuts: SharedCuts,
     pub(super) cursors: Cursors,
-    pub(super) flushes: Flushes,
 }
 
 impl Searches {
@@ -35,7 +34,7 @@ impl Searches {
 
 impl Frontend<'_> {
     pub(super) fn begin_search(&mut self, connection: ConnectionId, prepared: Prepared) {
-        let id = self.state.next_operation_id();
+        let id = self.state.operation_ids.allocate();
         let Some(search) = self.searcher().new_search(id, connection, prepared) else { return };
         match self.connections.get(connection).filter(|client| client.batch() == Some(Batch::Searches)) {
             Some(client) => {
@@ -56,10 +55,11 @@ impl Frontend<'_> {
         since: Time,
     ) {
         // An earlier command of the transaction may have dropped the index, and with it the pins.
-        if self.index_table().is_ok_and(|table| table.find(prepared.database(), &prepared.name).is_none()) {
-            return self.reply_error(connection, unknown_index(&shown(&prepared.name)));
+        if index_table(self.raft).is_ok_and(|table| table.find(prepared.database(), &prepared.name).is_none())
+        {
+            return self.connections.reply_error(connection, unknown_index(&shown(&prepared.name)));
         }
-        let id = self.state.next_operation_id();
+        let id = self.state.operation_ids.allocate();
         self.with_searcher(|it| {
             it.new_search(id, connection, prepared).and_then(|search| it.begin_pinned(search, replies, since))
         });
@@ -99,7 +99,7 @@ impl Frontend<'_> {
     }
 
     pub(crate) fn tick_searches(&mut self) {
-        self.finish_abandoned_flushes();
+        self.flusher().finish_abandoned_flushes();
         self.state.searches.cursors.expire(self.env.now(), |database, name| {
             self.raft.catalog().is_none_or(|it| it.indexes().find(database, name).is_some())
         });
@@ -139,7 +139,7 @@ impl Frontend<'_> {
                 output,
             ),
             Action::DropIndex => {
-                return self.drop_after_deletion(ticket, IndexChange::Drop(definition.id), None);
+                return self.changer().drop_after_deletion(ticket, IndexChange::Drop(definition.id), None);
             }
             Action::Prepare => {
                 match self.prepare_search(ticket.connection(), *index, spec, &args_of(&args.clone())) {
@@ -151,7 +151,14 @@ impl Frontend<'_> {
                 }
             }
         };
-        self.record_slow_reply(ticket, ticket.since(), spec, &args_of(args));
+        self.state.slow_log.record_slow_reply(
+            self.connections,
+            self.env,
+            ticket,
+            ticket.since(),
+            spec,
+            &args_of(args),
+        );
         self.connections.reply(ticket, &reply);
         self.with_searcher(|it| it.release_next(&search, reply.starts_with(b"-")));
     }

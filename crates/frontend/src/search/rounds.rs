@@ -12,9 +12,10 @@
 //! round. A command that meets a new leader, a split or an incomplete index starts again, until
 //! `request-timeout`.
 
+use super::Prepared;
 use super::cursors::Cursors;
-use super::{INDEXES_REMAIN, Prepared};
 use crate::connection::{Connections, GrantMin};
+use crate::indexes::INDEXES_REMAIN;
 use base::codec::{Decode, Encode};
 use base::{Duration, GroupId, Slot, Time};
 use bytes::Bytes;

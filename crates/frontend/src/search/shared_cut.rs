@@ -4,12 +4,15 @@
 //! replies, and if a search starts again, the searches behind it start again too, one after the other.
 
 use super::rounds::Search;
-use crate::connection::Batch;
+use crate::connection::{Batch, Connections};
 use crate::frontend::Frontend;
+use crate::indexes::knows_index;
 use catalog::state::databases::is_consistent;
 use command::spec::Group;
 use command::{Scope, Spec};
+use env::Env;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use std::collections::BTreeMap;
 
 /// The most searches in one cut. All their replies may be held at once.
@@ -58,12 +61,12 @@ impl Frontend<'_> {
             return false;
         };
         let has_room = match self.state.searches.cuts.open.len() {
-            0 => may_open && !self.searches_at_once(connection),
+            0 => may_open && !searches_at_once(self.connections, self.env, self.raft, connection),
             count => count < SEARCHES_MAX,
         };
         let joins = has_room
             && self.raft.database(index).is_some_and(is_consistent)
-            && self.knows_index(index, spec, args);
+            && knows_index(self.raft, index, spec, args);
         if let Some(client) = self.connections.get(connection).filter(|_| joins) {
             client.join_batch(Batch::Searches);
         }
@@ -88,23 +91,28 @@ impl Frontend<'_> {
             [] => return,
             [only] => only.id,
             all => {
-                let id = self.state.next_operation_id();
+                let id = self.state.operation_ids.allocate();
                 self.state.searches.cuts.in_flight.insert(id, all.iter().map(|it| it.id).collect());
                 id
             }
         };
         self.searcher().begin_together(id, searches, may_follow);
     }
+}
 
-    /// Whether a connection's searches are likely to take no round trip.
-    fn searches_at_once(&mut self, connection: ConnectionId) -> bool {
-        let (view, client) = (self.raft.view(), self.connections.at(connection));
-        match view.shards[..] {
-            _ if view.shards.iter().all(|group| self.raft.is_leased(self.env, *group)) => true,
-            [only] if client.is_some_and(|it| view.reads.accepts_stale(it.user().name())) => {
-                self.raft.stale_grant(self.env, only).is_some()
-            }
-            _ => false,
+/// Whether a connection's searches are likely to take no round trip.
+fn searches_at_once(
+    connections: &Connections,
+    env: &Env,
+    raft: &mut MultiRaft,
+    connection: ConnectionId,
+) -> bool {
+    let (view, client) = (raft.view(), connections.at(connection));
+    match view.shards[..] {
+        _ if view.shards.iter().all(|group| raft.is_leased(env, *group)) => true,
+        [only] if client.is_some_and(|it| view.reads.accepts_stale(it.user().name())) => {
+            raft.stale_grant(env, only).is_some()
         }
+        _ => false,
     }
 }

@@ -4,14 +4,14 @@
 //! Invariant: a bound swap is committed if its transaction's receipt exists, and is aborted only after the
 //! shard has promised never to record the receipt.
 
-use super::{RESEND_INTERVAL, Stage, Swap};
-use crate::frontend::Frontend;
+use super::{RESEND_INTERVAL, Stage, Swap, Swapper};
 use base::codec::Decode;
 use base::{Duration, GroupId, MappingEpoch, Time};
 use bytes::Bytes;
 use catalog::state::swaps::SwapStep;
-use env::Env;
 use env::request::Waiter;
+use env::{Env, Io};
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::mapping::{swap_receipt, swap_receipt_slot};
@@ -47,22 +47,17 @@ pub(super) fn renewal_interval(env: &Env) -> Duration {
     env.config().request_timeout / 5
 }
 
-impl Frontend<'_> {
-    /// The shard with the receipts of swaps. A split leaves the first slot and the receipts with the parent.
-    pub(super) fn swap_receipt_shard(&self) -> GroupId {
-        self.raft.view().slots.group_of(swap_receipt_slot())
-    }
-
+impl Swapper<'_> {
     pub(super) fn end_abandoned_swap(&mut self) {
         let (swaps, now) = (&self.raft.view().swaps, self.env.now());
         let Some((fence, open)) = swaps.fence().zip(swaps.open()) else { return };
         let progress = (open.is_bound, open.renewals);
-        if (self.state.swaps.watchdog.fence, self.state.swaps.watchdog.progress) != (fence, progress) {
-            let (id, ended) = (self.state.next_operation_id(), self.state.swaps.watchdog.ended);
-            self.state.swaps.watchdog =
+        if (self.swaps.watchdog.fence, self.swaps.watchdog.progress) != (fence, progress) {
+            let (id, ended) = (self.operation_ids.allocate(), self.swaps.watchdog.ended);
+            self.swaps.watchdog =
                 Watchdog { fence, progress, progressed_at: now, id, next_attempt: now, ended };
         }
-        let own = &mut self.state.swaps;
+        let own = &mut *self.swaps;
         let is_late = now.since(own.watchdog.progressed_at) >= 3 * renewal_interval(self.env);
         let is_driven =
             |swap: &Swap| !matches!(swap.stage, Stage::Waiting(_) | Stage::Done | Stage::Failed(_));
@@ -81,7 +76,12 @@ impl Frontend<'_> {
         }
         if open.is_bound {
             let waiter = Waiter::Swap { id: own.watchdog.id, since: now };
-            self.write(self.swap_receipt_shard(), waiter, &Op::Settle(swap_receipt(fence).id));
+            self.raft.write(
+                &mut Io::new(self.env, self.connections),
+                swap_receipt_shard(self.raft),
+                waiter,
+                &Op::Settle(swap_receipt(fence).id),
+            );
         } else {
             base::mark!("swap_cancelled");
             self.write_swap_step(Waiter::None, SwapStep::Cancel(fence));
@@ -91,7 +91,7 @@ impl Frontend<'_> {
     /// Commits or aborts a bound swap according to its transaction's outcome. While the outcome is unknown,
     /// the shard is asked again.
     pub(super) fn handle_swap_settlement(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
-        let Watchdog { fence, id: awaited, .. } = self.state.swaps.watchdog;
+        let Watchdog { fence, id: awaited, .. } = self.swaps.watchdog;
         let step = match reply.ok().filter(|_| id == awaited).map(Settlement::from_bytes) {
             Some(Ok(Settlement::Executed(_))) => {
                 base::mark!("swap_committed_by_receipt");
@@ -103,11 +103,16 @@ impl Frontend<'_> {
             }
             // The transaction will probably end soon, and other clients are waiting, so ask again early.
             Some(Ok(Settlement::Prepared)) => {
-                self.state.swaps.watchdog.next_attempt = self.env.now() + PREPARED_INTERVAL;
+                self.swaps.watchdog.next_attempt = self.env.now() + PREPARED_INTERVAL;
                 return;
             }
             _ => return,
         };
         self.write_swap_step(Waiter::None, step);
     }
+}
+
+/// The shard with the receipts of swaps. A split leaves the first slot and the receipts with the parent.
+pub(super) fn swap_receipt_shard(raft: &MultiRaft) -> GroupId {
+    raft.view().slots.group_of(swap_receipt_slot())
 }

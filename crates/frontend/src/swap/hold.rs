@@ -3,16 +3,19 @@
 //! A local database has no gateway but its own node. So its fence can be logged after the swap, provided that
 //! commands wait for the fence. Commands on local databases also wait while a transaction of this node swaps.
 
-use super::RESEND_INTERVAL;
+use super::{RESEND_INTERVAL, Swapper, Swaps};
 use crate::connection::Client;
-use crate::frontend::Frontend;
+use crate::databases::{database_index_of, index_selected_by_name, needs_quorum};
 use base::{DatabaseId, MappingEpoch, Time};
 use catalog::state::databases::{is_consistent, is_local};
 use catalog::state::swaps::OpenSwap;
+use catalog::view::CatalogView;
 use command::spec::Group;
 use command::{Scope, Spec, id};
+use env::Io;
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Op;
 use std::collections::BTreeSet;
@@ -27,28 +30,46 @@ pub(crate) struct SwapHold {
     next_fence: Time,
 }
 
-impl Frontend<'_> {
-    /// True if a command must wait for a swap. The command is then parsed again.
+impl SwapHold {
+    /// Whether any command may have to wait for a swap. Without a swap, a command pays only for this check.
     #[inline]
+    pub(crate) fn is_on(&self, own: &Swaps, view: &CatalogView) -> bool {
+        view.swaps.open().is_some() || !self.unfenced.is_empty() || !own.is_empty()
+    }
+}
+
+impl Swaps {
+    /// Whether a database is local, and a transaction that swaps may have taken effect in part.
+    pub(crate) fn is_held_locally(&self, raft: &MultiRaft, database: DatabaseId) -> bool {
+        let open = raft.view().swaps.open();
+        is_local(database)
+            && (self.by_client.values().any(|swap| swap.holds_local)
+                || open.is_some_and(|open| {
+                    may_have_effects(open) && open.moves(database) && raft.outage().is_none()
+                }))
+    }
+}
+
+impl Swapper<'_> {
+    /// True if a command must wait for a swap. The command is then parsed again.
     pub(crate) fn must_wait_for_swap(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        let (swaps, hold) = (&self.raft.view().swaps, &self.state.swap_hold);
-        if swaps.open().is_none() && hold.unfenced.is_empty() && self.state.swaps.by_client.is_empty() {
-            return false;
-        }
+        let (swaps, hold) = (&self.raft.view().swaps, &*self.swap_hold);
+
         let Some(client) = self.connections.at(connection) else { return false };
         let is_concerned = match self.raft.database(client.database()).filter(|_| uses_selected(spec)) {
             Some(selected) if is_consistent(selected) => {
                 swaps.fenced().any(|it| it == selected || matches!(spec.id, id::MOVE | id::COPY))
             }
             Some(selected) => {
-                self.is_held_locally(selected) || is_local(selected) && !hold.unfenced.is_empty()
+                self.swaps.is_held_locally(self.raft, selected)
+                    || is_local(selected) && !hold.unfenced.is_empty()
             }
             None => {
                 swaps.open().is_some()
                     && matches!(spec.id, id::DATABASE_CREATE | id::DATABASE_DROP | id::DATABASE_MODE)
             }
         };
-        let (is_own, since) = (self.state.swaps.by_client.contains_key(&client.id()), client.arrived());
+        let (is_own, since) = (self.swaps.by_client.contains_key(&client.id()), client.arrived());
         is_concerned && !is_own && self.hold_for_swap(connection, since)
     }
 
@@ -63,14 +84,15 @@ impl Frontend<'_> {
     ) -> Result<bool, RequestError> {
         let swaps = &self.raft.view().swaps;
         let is_decided = swaps.open().is_some_and(may_have_effects);
-        let Some(client) = self.connections.at(connection).filter(|it| is_decided && !self.has_swap(it.id()))
+        let Some(client) =
+            self.connections.at(connection).filter(|it| is_decided && !self.swaps.has_swap(it.id()))
         else {
             return Ok(false);
         };
         let takes_fenced = |spec: &Spec, args: &[&[u8]]| {
             let index = match (spec.id, spec.group, spec.scope) {
-                (id::SELECT, ..) => self.index_selected_by_name(spec, args),
-                (id::DATABASE_SET, ..) => self.database_index_of(args[2]),
+                (id::SELECT, ..) => index_selected_by_name(self.raft, spec, args),
+                (id::DATABASE_SET, ..) => database_index_of(self.raft, args[2]),
                 (id::JOB_START, ..) | (_, Group::Search, Scope::Node) => Some(client.database()),
                 _ => None,
             };
@@ -82,27 +104,17 @@ impl Frontend<'_> {
         self.hold_for_swap(connection, client.arrived()).then_some(true).ok_or(RequestError::Swapped)
     }
 
-    /// Whether a database is local, and a transaction that swaps may have taken effect in part.
-    pub(crate) fn is_held_locally(&self, database: DatabaseId) -> bool {
-        let open = self.raft.view().swaps.open();
-        is_local(database)
-            && (self.state.swaps.by_client.values().any(|swap| swap.holds_local)
-                || open.is_some_and(|open| {
-                    may_have_effects(open) && open.moves(database) && self.raft.outage().is_none()
-                }))
-    }
-
     /// Suspends a client until the mapping may have changed. Returns false instead if its command, which
     /// arrived at `since`, should get its error.
     #[cold]
     pub(crate) fn hold_for_swap(&mut self, connection: ConnectionId, since: Time) -> bool {
         let Some(client) = self.connections.at(connection) else { return false };
-        let is_cut_off = self.raft.outage().is_some() && self.needs_quorum(client);
+        let is_cut_off = self.raft.outage().is_some() && needs_quorum(self.raft, client);
         if is_cut_off || self.env.now().since(since) >= self.env.config().request_timeout * 4 / 5 {
             return false;
         }
         base::mark!("command_held_for_swap");
-        self.state.swap_hold.held.insert(client.id());
+        self.swap_hold.held.insert(client.id());
         self.connections.get(connection).into_iter().for_each(Client::hold);
         self.raft.subscribe_to_commits(self.env);
         true
@@ -112,33 +124,38 @@ impl Frontend<'_> {
     pub fn refresh_swap_hold(&mut self) {
         let (view, now) = (self.raft.view(), self.env.now());
         let is_unfenced = |(id, at): &(DatabaseId, MappingEpoch)| {
-            is_local(*id) && view.databases.contains(&Some(*id)) && self.local_fence(*id) < *at
+            is_local(*id) && view.databases.contains(&Some(*id)) && local_fence(self.raft, *id) < *at
         };
         let unfenced: Vec<_> =
             view.swaps.moves().iter().map(|(id, at)| (*id, *at)).filter(is_unfenced).collect();
-        let (hold, local) = (&mut self.state.swap_hold, view.local_group);
+        let (hold, local) = (&mut *self.swap_hold, view.local_group);
         if unfenced != hold.unfenced || now >= hold.next_fence {
             (hold.unfenced, hold.next_fence) = (unfenced.clone(), now + RESEND_INTERVAL);
             for (database, epoch) in unfenced {
-                self.write(local, Waiter::None, &Op::FenceMapping(epoch, vec![database]));
+                self.raft.write(
+                    &mut Io::new(self.env, self.connections),
+                    local,
+                    Waiter::None,
+                    &Op::FenceMapping(epoch, vec![database]),
+                );
             }
         }
-        let held = std::mem::take(&mut self.state.swap_hold.held);
-        self.resume_held(held);
+        let held = std::mem::take(&mut self.swap_hold.held);
+        self.connections.resume_held(held);
     }
 
     /// Ends the hold on local databases as soon as their fences are applied.
     #[inline]
     pub(crate) fn poll_local_fences(&mut self) {
-        if self.state.swap_hold.unfenced.iter().any(|(id, at)| self.local_fence(*id) >= *at) {
+        if self.swap_hold.unfenced.iter().any(|(id, at)| local_fence(self.raft, *id) >= *at) {
             self.refresh_swap_hold();
         }
     }
+}
 
-    fn local_fence(&self, database: DatabaseId) -> MappingEpoch {
-        let local = self.raft.replica(self.raft.view().local_group);
-        local.map(|local| local.machine().mapping().of(database)).unwrap_or_default()
-    }
+fn local_fence(raft: &MultiRaft, database: DatabaseId) -> MappingEpoch {
+    let local = raft.replica(raft.view().local_group);
+    local.map(|local| local.machine().mapping().of(database)).unwrap_or_default()
 }
 
 /// Whether a command works on its connection's database.

@@ -7,11 +7,14 @@
 //! to different databases.
 
 use super::hold::uses_selected;
+use crate::connection::Connections;
+use crate::databases::database_index_of;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, MappingEpoch};
 use bytes::Bytes;
 use command::{Spec, id};
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 
 const MOVED: &[u8] =
     b"-ERR not executed: this connection selected its database by name while this node was cut \
@@ -47,14 +50,6 @@ struct UnconfirmedSelection {
 }
 
 impl Frontend<'_> {
-    /// Records that a connection has just selected this name without a catalog read barrier.
-    pub(crate) fn record_unconfirmed_selection(&mut self, connection: ConnectionId, name: &[u8]) {
-        let database = self.database_index_of(name).and_then(|index| self.raft.database(index));
-        let Some((client, database)) = self.connections.get(connection).zip(database) else { return };
-        let (name, epoch) = (Bytes::copy_from_slice(name), self.raft.view().swaps.epoch());
-        client.selection.unconfirmed = Some(Box::new(UnconfirmedSelection { name, database, epoch }));
-    }
-
     /// True if a command must wait until the connection's selection is confirmed. `Err` is its reply.
     #[cold]
     pub(crate) fn must_confirm_selection(
@@ -94,4 +89,17 @@ impl Frontend<'_> {
         }
         Ok(must_wait)
     }
+}
+
+/// Records that a connection has just selected this name without a catalog read barrier.
+pub(crate) fn record_unconfirmed_selection(
+    connections: &mut Connections,
+    raft: &MultiRaft,
+    connection: ConnectionId,
+    name: &[u8],
+) {
+    let database = database_index_of(raft, name).and_then(|index| raft.database(index));
+    let Some((client, database)) = connections.get(connection).zip(database) else { return };
+    let (name, epoch) = (Bytes::copy_from_slice(name), raft.view().swaps.epoch());
+    client.selection.unconfirmed = Some(Box::new(UnconfirmedSelection { name, database, epoch }));
 }

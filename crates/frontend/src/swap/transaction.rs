@@ -1,13 +1,15 @@
 //! The swap of a transaction, as EXEC sees it. EXEC calls `prepare_swap` before the commands on keys,
 //! `commit_swap` at each SWAPDB, and `release_swap` at the end.
 
-use super::{Kind, Stage, Swap};
-use crate::frontend::Frontend;
+use super::{Kind, Stage, Swap, Swapper, Swaps};
+use crate::connection::Connections;
+use crate::swap::abandoned::swap_receipt_shard;
 use base::{DatabaseId, GroupId, MappingEpoch};
 use catalog::state::databases::{is_available, is_consistent};
 use catalog::state::swaps::Pair;
 use env::api::ClientId;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Receipt;
 use shard::state_machine::mapping::swap_receipt;
@@ -18,7 +20,62 @@ use std::collections::btree_map::Entry;
 pub(super) const OVERTAKEN: &str = "-TRYAGAIN this command was not executed: EXEC was interrupted, and it might now reach \
                                     the wrong database. The transaction's commands on keys were executed\r\n";
 
-impl Frontend<'_> {
+impl Swaps {
+    /// Whether a client's EXEC may commit a swap.
+    pub(crate) fn has_prepared_swap(&self, connections: &Connections, connection: ConnectionId) -> bool {
+        self.own_swap(connections, connection).is_some_and(|swap| swap.began_at.is_some())
+    }
+
+    /// If a swap is bound to a client's transaction, the receipt to record and the receipt's shard.
+    pub(crate) fn swap_receipt_of(
+        &self,
+        connections: &Connections,
+        raft: &MultiRaft,
+        connection: ConnectionId,
+    ) -> Option<(GroupId, Receipt<'static>)> {
+        let fence =
+            self.own_swap(connections, connection).filter(|swap| swap.kind == Kind::Bound)?.began_at?;
+        Some((swap_receipt_shard(raft), swap_receipt(fence)))
+    }
+
+    /// The epoch for a client's operation on a database. A transaction passes the fences of its own swap.
+    pub(crate) fn client_epoch(
+        &self,
+        connections: &Connections,
+        raft: &MultiRaft,
+        connection: ConnectionId,
+        database: DatabaseId,
+    ) -> MappingEpoch {
+        match self.own_swap(connections, connection) {
+            Some(Swap { stage: Stage::Fenced(fence, _), .. }) => raft.mapping_epoch(database).max(*fence),
+            _ => raft.mapping_epoch(database),
+        }
+    }
+
+    /// The error for a command of an EXEC that may see the wrong mapping of databases: an earlier SWAPDB has
+    /// failed, or another node has already committed a later SWAPDB.
+    pub(crate) fn swap_order_error(
+        &self,
+        connections: &Connections,
+        raft: &MultiRaft,
+        connection: ConnectionId,
+    ) -> Option<&'static str> {
+        let swap = self.own_swap(connections, connection)?;
+        let is_lost = match swap.stage {
+            _ if swap.request.is_some() => true,
+            Stage::Fenced(fence, _) => swap.is_decided() && raft.view().swaps.epoch() > fence,
+            Stage::Failed(_) => true,
+            _ => false,
+        };
+        is_lost.then_some(OVERTAKEN)
+    }
+
+    fn own_swap(&self, connections: &Connections, connection: ConnectionId) -> Option<&Swap> {
+        self.by_client.get(&connections.at(connection)?.id())
+    }
+}
+
+impl Swapper<'_> {
     /// Fences the databases that a client's EXEC will swap. Returns false until the fences are logged, and
     /// then resumes the client. `has_keys` says that the transaction uses or watches keys.
     pub(crate) fn prepare_swap(
@@ -33,7 +90,7 @@ impl Frontend<'_> {
             Some(_) => Kind::Local,
             None => Kind::Unbound,
         };
-        let (view, swaps) = (self.raft.view(), &mut self.state.swaps.by_client);
+        let (view, swaps) = (self.raft.view(), &mut self.swaps.by_client);
         let swap =
             swaps.entry(client.id()).or_insert_with(|| Swap::new(kind, pairs.clone(), client.arrived()));
         match &swap.stage {
@@ -52,37 +109,16 @@ impl Frontend<'_> {
         Ok(false)
     }
 
-    /// Whether a client's EXEC may commit a swap.
-    pub(crate) fn has_prepared_swap(&self, connection: ConnectionId) -> bool {
-        self.own_swap(connection).is_some_and(|swap| swap.began_at.is_some())
-    }
-
-    /// If a swap is bound to a client's transaction, the receipt to record and the receipt's shard.
-    pub(crate) fn swap_receipt_of(&self, connection: ConnectionId) -> Option<(GroupId, Receipt<'static>)> {
-        let fence = self.own_swap(connection).filter(|swap| swap.kind == Kind::Bound)?.began_at?;
-        Some((self.swap_receipt_shard(), swap_receipt(fence)))
-    }
-
-    /// The epoch for a client's operation on a database. A transaction passes the fences of its own swap.
-    pub(crate) fn client_epoch(&self, connection: ConnectionId, database: DatabaseId) -> MappingEpoch {
-        match self.own_swap(connection) {
-            Some(Swap { stage: Stage::Fenced(fence, _), .. }) => {
-                self.raft.mapping_epoch(database).max(*fence)
-            }
-            _ => self.raft.mapping_epoch(database),
-        }
-    }
-
     /// Runs a transaction's SWAPDB, by committing the first `count` of the prepared pairs.
     pub(crate) fn commit_swap(&mut self, connection: ConnectionId, args: &[&[u8]], count: usize) {
-        let reply = match self.own_swap(connection) {
+        let reply = match self.swaps.own_swap(self.connections, connection) {
             Some(swap) if swap.committed >= count => "+OK\r\n".into(),
             Some(Swap { stage: Stage::Failed(error), .. }) => error.to_resp(),
             // An earlier SWAPDB is unresolved, although an outage has already given it an error reply.
             Some(Swap { request: Some(_), .. }) => RequestError::Unknown.to_resp(),
             Some(_) => {
-                let Some(ticket) = self.await_catalog_change(connection, args) else { return };
-                self.state.swaps.by_client.entry(ticket.client()).and_modify(|swap| {
+                let Some(ticket) = self.changer().await_catalog_change(connection, args) else { return };
+                self.swaps.by_client.entry(ticket.client()).and_modify(|swap| {
                     (swap.request, swap.since) = (Some((ticket, count)), self.env.now());
                 });
                 return self.advance_swaps();
@@ -92,48 +128,20 @@ impl Frontend<'_> {
         self.connections.reply_now(connection, |out| out.extend_from_slice(&reply));
     }
 
-    /// The error for a command of an EXEC that may see the wrong mapping of databases: an earlier SWAPDB has
-    /// failed, or another node has already committed a later SWAPDB.
-    pub(crate) fn swap_order_error(&self, connection: ConnectionId) -> Option<&'static str> {
-        let swap = self.own_swap(connection)?;
-        let is_lost = match swap.stage {
-            _ if swap.request.is_some() => true,
-            Stage::Fenced(fence, _) => swap.is_decided() && self.raft.view().swaps.epoch() > fence,
-            Stage::Failed(_) => true,
-            _ => false,
-        };
-        is_lost.then_some(OVERTAKEN)
-    }
-
-    /// Releases the swap of a client's EXEC, unless the EXEC is still in progress.
-    #[inline]
-    pub(crate) fn release_unused_swap(&mut self, connection: ConnectionId) {
-        if !self.state.swaps.by_client.is_empty()
-            && let Some(client) =
-                self.connections.at(connection).filter(|client| !client.transaction.is_executing())
-        {
-            self.release_swap(client.id());
-        }
-    }
-
     /// Forgets the swap of a client's EXEC, if there is one. A swap that isn't committed is abandoned.
     #[inline]
     pub(crate) fn release_swap(&mut self, client: ClientId) {
-        let Entry::Occupied(entry) = self.state.swaps.by_client.entry(client) else { return };
+        let Entry::Occupied(entry) = self.swaps.by_client.entry(client) else { return };
         if entry.get().kind == Kind::Alone {
             return;
         }
         let swap = entry.remove();
         if let Some((ticket, _)) = swap.request {
-            self.reply_to_catalog_change(ticket, &RequestError::Unknown.to_resp());
+            self.changer().reply_to_catalog_change(ticket, &RequestError::Unknown.to_resp());
         }
         if swap.holds_local {
             self.refresh_swap_hold();
         }
         self.end_abandoned_swap();
-    }
-
-    fn own_swap(&self, connection: ConnectionId) -> Option<&Swap> {
-        self.state.swaps.by_client.get(&self.connections.at(connection)?.id())
     }
 }

@@ -91,7 +91,7 @@ impl Frontend<'_> {
                 );
             }
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 }
 

@@ -14,14 +14,17 @@
 //! invalidation. A client in broadcast mode may also cache what other connections have read, so it is told
 //! to flush for as long as a shard isn't observed.
 
-use super::{INVALIDATE_CHANNEL, Tracker};
-use crate::frontend::Frontend;
+use super::{INVALIDATE_CHANNEL, Invalidator, Tracker, TrackingTable};
+use crate::connection::Connections;
+use crate::connection::ids::public_id;
 use base::{Duration, GroupId};
 use bytes::Bytes;
 use command::Spec;
+use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use keyspace::ChangedKey;
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,13 +32,59 @@ use std::collections::{BTreeMap, BTreeSet};
 /// caches.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Frontend<'_> {
+impl TrackingTable {
+    /// True if the client caches the reads of its current command.
+    pub(crate) fn caches_replies(&self, connections: &Connections, connection: ConnectionId) -> bool {
+        connections.at(connection).and_then(|it| self.of(it.id())).is_some_and(Tracker::caches)
+    }
+
+    /// True if this node sees all changes of a group promptly: it has a replica, the group has a leader, and
+    /// the disk keeps up.
+    pub(crate) fn observes_changes(&self, raft: &MultiRaft, group: GroupId) -> bool {
+        raft.replica(group).is_some_and(|replica| replica.machine().keyspace().is_some())
+            && !self.unobserved.contains(&group)
+    }
+
+    /// Clears the CLIENT CACHING flag after the command or transaction that it applied to.
+    pub(crate) fn end_caching(
+        &mut self,
+        connections: &mut Connections,
+        connection: ConnectionId,
+        name: &[u8],
+    ) {
+        let Some(client) = connections.get(connection) else { return };
+        let in_multi = client.transaction.in_multi();
+        let id = client.id();
+        if let Some(tracker) = self.of_mut(id)
+            && !in_multi
+            && !name.eq_ignore_ascii_case(b"client")
+        {
+            tracker.caching = false;
+        }
+    }
+
+    /// The id of the client that receives the invalidations for `id`: 0 without redirection, -1 if tracking
+    /// is off.
+    pub(crate) fn redirection(&self, env: &Env, raft: &MultiRaft, id: ClientId) -> i64 {
+        let Some(tracker) = self.of(id) else { return -1 };
+        tracker.redirect.map_or(0, |target| public_id(env, raft, target) as i64)
+    }
+}
+
+impl Connections {
+    fn has_tracked_in_flight(&self, id: ClientId) -> bool {
+        let Some(connection) = self.find(id) else { return false };
+        self.at(connection).is_some_and(|client| client.has_tracked_in_flight())
+    }
+}
+
+impl Invalidator<'_> {
     /// Tracks the keys of a read; call it before the read is submitted. Returns whether the client caches the
     /// reply.
     pub(crate) fn track_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id();
-        let Some(tracker) = self.state.tracking.of(id).filter(|tracker| tracker.caches()) else {
+        let Some(tracker) = self.tracking.of(id).filter(|tracker| tracker.caches()) else {
             return false;
         };
         if !spec.is_readonly() {
@@ -45,24 +94,17 @@ impl Frontend<'_> {
             // Evict first: the keys of this read must stay tracked, since its reply is still to come.
             self.trim_tracking_table();
             for key in spec.keys(args) {
-                self.state.tracking.mark(id, key);
+                self.tracking.mark(id, key);
             }
         }
         true
-    }
-
-    /// True if the client caches the reads of its current command.
-    pub(crate) fn caches_replies(&mut self, connection: ConnectionId) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
-        let id = client.id();
-        self.state.tracking.of(id).is_some_and(Tracker::caches)
     }
 
     /// Orders a tracking client's invalidations after the reply of its current script.
     pub(crate) fn track_script_reply(&mut self, connection: ConnectionId) {
         let Some(client) = self.connections.get(connection) else { return };
         let id = client.id();
-        if self.state.tracking.of(id).is_some() {
+        if self.tracking.of(id).is_some() {
             self.connections.track_reply(connection);
         }
     }
@@ -79,7 +121,7 @@ impl Frontend<'_> {
     ) {
         let Some(client) = self.connections.get(connection) else { return };
         let id = client.id();
-        let Some(tracker) = self.state.tracking.of(id) else { return };
+        let Some(tracker) = self.tracking.of(id) else { return };
         let broadcast = tracker.broadcast;
         self.connections.track_reply(connection);
         if broadcast && !observed {
@@ -101,8 +143,10 @@ impl Frontend<'_> {
             return;
         };
         let index = client.database();
-        let observed =
-            spec.keys(args).iter().all(|key| self.observes_changes(self.raft.group_at(index, key)));
+        let observed = spec
+            .keys(args)
+            .iter()
+            .all(|key| self.tracking.observes_changes(self.raft, self.raft.group_at(index, key)));
         if tracked {
             self.connections.track_reply(connection);
             if !observed {
@@ -113,16 +157,9 @@ impl Frontend<'_> {
         }
     }
 
-    /// True if this node sees all changes of a group promptly: it has a replica, the group has a leader, and
-    /// the disk keeps up.
-    pub(crate) fn observes_changes(&self, group: GroupId) -> bool {
-        self.raft.replica(group).is_some_and(|replica| replica.machine().keyspace().is_some())
-            && !self.state.tracking.unobserved.contains(&group)
-    }
-
     /// Updates the set of unobserved groups. When a group becomes unobserved, clients are told to flush their
     /// caches.
-    pub(crate) fn tick_tracking(&mut self) {
+    pub(crate) fn tick(&mut self) {
         if !self.raft.is_tracking() {
             return;
         }
@@ -135,8 +172,8 @@ impl Frontend<'_> {
             true => self.raft.leaderless_shards().filter(is_lost).collect(),
             false => self.raft.view().shards.iter().copied().collect(),
         };
-        let lost_any = !unobserved.is_subset(&self.state.tracking.unobserved);
-        self.state.tracking.unobserved = unobserved;
+        let lost_any = !unobserved.is_subset(&self.tracking.unobserved);
+        self.tracking.unobserved = unobserved;
         if lost_any {
             base::mark!("tracking_may_miss_changes");
             self.raft.report_unknown_changes();
@@ -146,16 +183,15 @@ impl Frontend<'_> {
 
     fn flush_broadcast_clients(&mut self) {
         let now = self.env.now();
-        if self.state.tracking.prefixes.is_empty()
-            || self.raft.view().shards.iter().all(|shard| self.observes_changes(*shard))
+        if self.tracking.prefixes.is_empty()
+            || self.raft.view().shards.iter().all(|shard| self.tracking.observes_changes(self.raft, *shard))
         {
-            self.state.tracking.flushed_at = now;
-        } else if now.since(self.state.tracking.flushed_at) >= FLUSH_INTERVAL
+            self.tracking.flushed_at = now;
+        } else if now.since(self.tracking.flushed_at) >= FLUSH_INTERVAL
             && self.raft.view().failover.reports_missed_messages()
         {
-            self.state.tracking.flushed_at = now;
-            let clients: BTreeSet<ClientId> =
-                self.state.tracking.prefixes.values().flatten().copied().collect();
+            self.tracking.flushed_at = now;
+            let clients: BTreeSet<ClientId> = self.tracking.prefixes.values().flatten().copied().collect();
             clients.into_iter().for_each(|id| self.invalidate(id, None));
         }
     }
@@ -164,38 +200,25 @@ impl Frontend<'_> {
     /// them at their clients.
     pub(crate) fn trim_tracking_table(&mut self) {
         let (keys_max, bytes_max) = (self.env.config().tracking_keys_max, self.env.config().share_bytes());
-        while let Some(key) = self.state.tracking.next_victim(keys_max, bytes_max) {
+        while let Some(key) = self.tracking.next_victim(keys_max, bytes_max) {
             // The invalidation follows all tracked replies in flight, so the key needn't be tracked again.
-            for id in self.state.tracking.take(&key) {
+            for id in self.tracking.take(&key) {
                 self.invalidate(id, Some(&[&key]));
             }
         }
     }
 
-    /// Clears the CLIENT CACHING flag after the command or transaction that it applied to.
-    pub(crate) fn end_caching(&mut self, connection: ConnectionId, name: &[u8]) {
-        let Some(client) = self.connections.get(connection) else { return };
-        let in_multi = client.transaction.in_multi();
-        let id = client.id();
-        if let Some(tracker) = self.state.tracking.of_mut(id)
-            && !in_multi
-            && !name.eq_ignore_ascii_case(b"client")
-        {
-            tracker.caching = false;
-        }
-    }
-
     /// Turns the replicas' reporting of changed keys on or off, depending on whether any client tracks.
     pub(crate) fn update_tracking_enabled(&mut self) {
-        self.raft.set_tracking(self.env, !self.state.tracking.is_empty());
+        self.raft.set_tracking(self.env, !self.tracking.is_empty());
         if !self.raft.is_tracking() {
-            self.state.tracking.unobserved = BTreeSet::new();
+            self.tracking.unobserved = BTreeSet::new();
         }
     }
 
     /// Turns tracking off for a client.
     pub(crate) fn disable_tracking(&mut self, id: ClientId) {
-        self.state.tracking.disable(id);
+        self.tracking.disable(id);
         self.update_tracking_enabled();
     }
 
@@ -215,7 +238,7 @@ impl Frontend<'_> {
                     flushed = false;
                     let key = Bytes::from(key);
                     self.invalidate_key(&key, change.author);
-                    for (prefix, _) in self.state.tracking.prefixes_of(&key) {
+                    for (prefix, _) in self.tracking.prefixes_of(&key) {
                         let author = broadcast
                             .entry(prefix.clone())
                             .or_default()
@@ -230,16 +253,13 @@ impl Frontend<'_> {
         }
         for (prefix, keys) in broadcast {
             let clients: Vec<ClientId> = self
-                .state
                 .tracking
                 .clients()
                 .into_iter()
-                .filter(|id| {
-                    self.state.tracking.of(*id).is_some_and(|tracker| tracker.prefixes.contains(&prefix))
-                })
+                .filter(|id| self.tracking.of(*id).is_some_and(|tracker| tracker.prefixes.contains(&prefix)))
                 .collect();
             for id in clients {
-                let no_loop = self.state.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
+                let no_loop = self.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
                 let changed = keys.iter().filter(|(_, author)| !(no_loop && **author == Some(id)));
                 let changed: Vec<&[u8]> = changed.map(|(key, _)| &key[..]).collect();
                 if !changed.is_empty() {
@@ -250,12 +270,12 @@ impl Frontend<'_> {
     }
 
     fn invalidate_key(&mut self, key: &[u8], author: Option<ClientId>) {
-        for id in self.state.tracking.take(key) {
-            let own = author == Some(id) && self.state.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
-            if own || self.has_tracked_in_flight(id) {
+        for id in self.tracking.take(key) {
+            let own = author == Some(id) && self.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
+            if own || self.connections.has_tracked_in_flight(id) {
                 // Keep tracking the key: a NOLOOP client may cache its own write, and a reply in flight may
                 // be newer than this change. Either way the next change must be reported.
-                self.state.tracking.mark(id, key);
+                self.tracking.mark(id, key);
             }
             if !own {
                 self.invalidate(id, Some(&[key]));
@@ -263,17 +283,12 @@ impl Frontend<'_> {
         }
     }
 
-    fn has_tracked_in_flight(&mut self, id: ClientId) -> bool {
-        let Some(connection) = self.connections.find(id) else { return false };
-        self.connections.get(connection).is_some_and(|client| client.has_tracked_in_flight())
-    }
-
     /// Tells all tracking clients that may have cached something to flush their caches.
     fn invalidate_all(&mut self) {
-        self.state.tracking.clear();
-        for id in self.state.tracking.clients() {
-            let in_flight = self.has_tracked_in_flight(id);
-            if self.state.tracking.mark_flushed(id) || in_flight {
+        self.tracking.clear();
+        for id in self.tracking.clients() {
+            let in_flight = self.connections.has_tracked_in_flight(id);
+            if self.tracking.mark_flushed(id) || in_flight {
                 self.invalidate(id, None);
             }
         }
@@ -281,7 +296,7 @@ impl Frontend<'_> {
 
     /// Sends an invalidation of these keys, or of all if `None`, to a client or its redirection target.
     pub(crate) fn invalidate(&mut self, id: ClientId, keys: Option<&[&[u8]]>) {
-        let Some(tracker) = self.state.tracking.of_mut(id) else { return };
+        let Some(tracker) = self.tracking.of_mut(id) else { return };
         let redirect = tracker.redirect;
         let target = redirect.unwrap_or(id);
         let Some(connection) = self.connections.find_open(target) else {
@@ -289,7 +304,7 @@ impl Frontend<'_> {
             self.push_redirect_broken(id, target);
             return;
         };
-        let subscribed = self.state.subscriptions.is_subscribed(target);
+        let subscribed = self.subscriptions.is_subscribed(target);
         let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol();
         let write = |out: &mut Vec<u8>| {
@@ -322,7 +337,7 @@ impl Frontend<'_> {
         let Some(connection) = self.connections.find(id) else { return };
         let Some(client) = self.connections.get(connection) else { return };
         if client.protocol() == Protocol::Resp3 {
-            let target = self.public_id(target);
+            let target = public_id(self.env, self.raft, target);
             self.connections.push_after_tracked(connection, |out| {
                 let mut writer = Writer::new(out, Protocol::Resp3);
                 writer.push(2);
@@ -342,10 +357,36 @@ impl Frontend<'_> {
         }
     }
 
-    /// The id of the client that receives the invalidations for `id`: 0 without redirection, -1 if tracking
-    /// is off.
-    pub(crate) fn redirection(&self, id: ClientId) -> i64 {
-        let Some(tracker) = self.state.tracking.of(id) else { return -1 };
-        tracker.redirect.map_or(0, |target| self.public_id(target) as i64)
+    /// Closes a connection after its pending replies.
+    pub(crate) fn close_after_reply(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.connections.at(connection) {
+            self.disable_tracking(client.id());
+        }
+        self.connections.close_after_reply(connection);
+    }
+
+    /// Tracks the keys that a client's scripts have accessed.
+    pub(crate) fn track_script_accesses(
+        &mut self,
+        client: ClientId,
+        mut keys: BTreeSet<Bytes>,
+        written: BTreeSet<Bytes>,
+    ) {
+        let Some(tracker) = self.tracking.of(client) else { return };
+        if tracker.broadcast {
+            keys.extend(written);
+        } else {
+            self.trim_tracking_table();
+            keys.iter().for_each(|key| self.tracking.mark(client, key));
+        }
+        let connection = self.connections.find(client);
+        let index = connection
+            .and_then(|connection| Some(self.connections.get(connection)?.database()))
+            .unwrap_or_default();
+        for key in &keys {
+            if !self.tracking.observes_changes(self.raft, self.raft.group_at(index, key)) {
+                self.invalidate(client, Some(&[key]));
+            }
+        }
     }
 }

@@ -4,12 +4,12 @@
 //!   which time is right.
 
 use super::growth::may_grow;
-use super::{Class, needs_admission};
-use crate::frontend::Frontend;
+use super::{Admitter, Class, needs_admission};
+use crate::multi::uses_available_database;
 use command::id;
 use env::request::ConnectionId;
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// The class that a command on an available database must wait for, if any.
     #[inline]
     pub(super) fn awaited_by_available(&self, connection: ConnectionId, args: &[&[u8]]) -> Option<Class> {
@@ -30,7 +30,7 @@ impl Frontend<'_> {
     ) -> Option<Class> {
         let (client, spec) = self.connections.at(connection).zip(command::resolve(args).ok())?;
         let is_queued = client.transaction.in_multi() && spec.id != id::EXEC;
-        if is_queued || !self.uses_available_database(client) {
+        if is_queued || !uses_available_database(self.raft, client) {
             None
         } else if is_time_unknown {
             needs_admission(spec).then_some(Class::Clock)

@@ -1,9 +1,10 @@
 //! Estimates the size of a connection's pending replies. The gateway's local replicas give the size of the
 //! values that they hold. Any other reply is assumed to resemble the connection's previous replies.
 
+use super::Admitter;
 use super::dropped_replies::GuessedShards;
 use crate::connection::{Client, QueuedReply};
-use crate::frontend::Frontend;
+use crate::databases::invocation_in;
 use base::Time;
 use command::{Scope, Spec};
 use env::request::ConnectionId;
@@ -104,7 +105,7 @@ impl Client {
     }
 }
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// Estimates the values that a command returns, from this node's replicas. Any other command whose
     /// arguments don't bound its reply, such as a script, a search or `LPOP`, counts as one value of unknown
     /// size.
@@ -121,7 +122,8 @@ impl Frontend<'_> {
             return ReadSize { unknown_keys: is_unknown.into(), ..ReadSize::default() };
         }
         let client = self.connections.at(connection).filter(|_| spec.accepts_argc(args.len()));
-        let command = client.and_then(|it| self.invocation_in(it.database(), it.protocol(), spec, args).ok());
+        let command = client
+            .and_then(|it| invocation_in(self.env, self.raft, it.database(), it.protocol(), spec, args).ok());
         command.map(|command| self.raft.estimate_read(&command)).unwrap_or_default()
     }
 }

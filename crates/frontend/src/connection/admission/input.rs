@@ -8,9 +8,8 @@
 //! Incomplete requests could fill the budget and deadlock. So one connection at a time gets the *input turn*,
 //! and is read until its request is complete.
 
-use super::{Admission, Class, SHARE_TIMEOUT};
+use super::{Admission, Admitter, Class, SHARE_TIMEOUT};
 use crate::connection::{Client, Connections};
-use crate::frontend::Frontend;
 use base::{Duration, Time};
 use env::api::ClientId;
 use env::request::ConnectionId;
@@ -84,7 +83,7 @@ impl Connections {
     }
 }
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// After an input turn has expired, refuses the small requests that have waited for the whole request
     /// timeout. Thousands of them may have stalled too, and each would hold up the queue for another turn.
     pub(crate) fn refuse_overdue_input(&mut self) {
@@ -149,7 +148,7 @@ impl Frontend<'_> {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
         // A blocked client must still be read, so that its disconnection is noticed. It has its own limit.
-        if client.throttled || client.closing || self.state.blocked.is_blocked(client.id) {
+        if client.throttled || client.closing || self.blocked.is_blocked(client.id) {
             return;
         }
         if !client.is_suspended() {
@@ -160,8 +159,8 @@ impl Frontend<'_> {
                 return admission.begin_input_turn(client, *now);
             }
             base::mark!("large_input_waits");
-            self.await_admission(connection, Class::Input);
+            self.connections.await_admission(connection, Class::Input);
         }
-        self.stop_reading(connection);
+        self.connections.stop_reading(self.env, connection);
     }
 }

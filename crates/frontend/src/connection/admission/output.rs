@@ -6,9 +6,8 @@
 //! them, and only then joins the admission queue.
 
 use super::budget::Reservation;
-use super::{Admission, Class, SHARE_TIMEOUT, Share};
+use super::{Admission, Admitter, Class, SHARE_TIMEOUT, Share};
 use crate::connection::{Client, Connections, ReplyState};
-use crate::frontend::Frontend;
 use base::{Duration, Time};
 use command::{Scope, Spec, id};
 use env::REPLY_COPIES;
@@ -218,7 +217,7 @@ impl Connections {
     }
 }
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// Whether there is room for a command's reply. If not, its client waits.
     #[inline]
     pub(super) fn admit_reply(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
@@ -249,13 +248,13 @@ impl Frontend<'_> {
         if client.earlier_reply_bytes() > bytes_max {
             base::mark!("read_waits_for_own_output");
             client.share.output.awaited_bytes = Some(bytes_max);
-            self.stop_reading(connection);
+            self.connections.stop_reading(self.env, connection);
             return Some(false);
         }
         // The size of a range's reply is known only after execution, so a range always waits for room.
         if !is_open && (bytes > bytes_max || size.range_keys > 0) {
             base::mark!("large_read_waits_for_admission");
-            return Some(self.await_admission(connection, class));
+            return Some(self.connections.await_admission(connection, class));
         }
         Some(true)
     }
@@ -288,7 +287,7 @@ impl Frontend<'_> {
             client.restart_timeout(self.env.now());
         }
         if let Some(class) = self.awaited_by_available(connection, args) {
-            return self.await_admission(connection, class);
+            return self.connections.await_admission(connection, class);
         }
         !self.connections.admission.is_capped() || self.admit_reply(connection, args)
     }

@@ -1,9 +1,8 @@
 //! Under a memory cap, a gateway's large writes reserve their memory until they are answered
 //! (`docs/decisions/0060-memory.md`). Small writes are bounded by the load limit.
 
-use super::{COST_MAX, Class};
+use super::{Admitter, COST_MAX, Class};
 use crate::connection::Connections;
-use crate::frontend::Frontend;
 use command::{Scope, Spec, id};
 use env::WRITE_COPIES;
 use env::request::ConnectionId;
@@ -19,7 +18,7 @@ fn large_write_bytes(spec: &Spec, bytes: usize, transaction_bytes: usize) -> Opt
     (bytes > SMALL_BYTES_MAX && may_write()).then_some(bytes as u64)
 }
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// Whether a command of `bytes` is a large write that must wait for memory.
     #[inline]
     pub(super) fn must_await_writes(&self, connection: ConnectionId, args: &[&[u8]], bytes: usize) -> bool {

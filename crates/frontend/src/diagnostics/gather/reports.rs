@@ -1,6 +1,9 @@
 //! This node's report on each topic of SIHAI GATHER.
 
 use crate::connection::Client;
+use crate::connection::ids::public_id;
+use crate::diagnostics::inspector::Inspector;
+use crate::diagnostics::key_counts::key_report;
 use crate::frontend::Frontend;
 use base::{Duration, GroupId};
 use bytes::Bytes;
@@ -22,35 +25,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// The least time between two queries of the peers' lag in available databases.
 const LAG_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-impl Frontend<'_> {
-    /// The report on a topic. All but the report on keys are JSON.
-    pub(super) fn report(&mut self, topic: Topic) -> Bytes {
-        Bytes::from(match topic {
-            Topic::Status => self.status_report(),
-            Topic::History { since_ms } => to_json(&self.history_since(since_ms)),
-            Topic::Transactions => to_json(&self.oldest_transactions()),
-            Topic::SlowLog => to_json(&self.newest_slow_commands()),
-            Topic::Clients => to_json(&self.most_recent_clients()),
-            Topic::Keys => return self.key_report(),
-        })
-    }
-
-    /// This node's status as JSON. Anti-entropy hears from only one peer per second, so the other peers seem
-    /// to lag long after they have received a write. If any seems to lag, all are queried for the next
-    /// report.
-    fn status_report(&mut self) -> String {
-        let now = self.env.now();
-        let status = self.inspector().status(now);
-        let seems_to_lag = |peer: &PeerLag| peer.alive && peer.missing != Some(0);
-        if now >= self.state.gathers.next_lag_refresh
-            && status.available.as_ref().is_some_and(|available| available.peers.iter().any(seems_to_lag))
-        {
-            self.state.gathers.next_lag_refresh = now + LAG_REFRESH_INTERVAL;
-            self.available.query_version_vectors(&mut Io::new(self.env, self.connections), self.raft);
-        }
-        status_json(&status)
-    }
-
+impl Inspector<'_> {
     fn oldest_transactions(&self) -> Vec<Transaction> {
         let mut all: Vec<(PendingTxn<'_>, Option<GroupId>)> =
             self.coordinator.pending_transactions().map(|txn| (txn, None)).collect();
@@ -83,7 +58,7 @@ impl Frontend<'_> {
     fn most_recent_clients(&self) -> Clients {
         let now = self.env.now();
         let describe = |client: &Client| gather::Client {
-            id: self.public_id(client.id()),
+            id: public_id(self.env, self.raft, client.id()),
             address: client.address().to_string(),
             name: short_name(client.name()),
             user: short_name(client.user().name()),
@@ -98,6 +73,42 @@ impl Frontend<'_> {
         let all = self.connections.iter().collect();
         let recent = first_by_key(all, |client| (Reverse(client.last_command_at()), client.id()));
         Clients { count: self.connections.len() as u64, clients: recent.into_iter().map(describe).collect() }
+    }
+}
+
+impl Frontend<'_> {
+    /// The report on a topic. All but the report on keys are JSON.
+    pub(super) fn report(&mut self, topic: Topic) -> Bytes {
+        Bytes::from(match topic {
+            Topic::Status => self.status_report(),
+            Topic::History { since_ms } => to_json(&self.state.history.since(
+                &self.state.startup,
+                self.connections,
+                self.env,
+                self.raft,
+                since_ms,
+            )),
+            Topic::Transactions => to_json(&self.inspector().oldest_transactions()),
+            Topic::SlowLog => to_json(&self.inspector().newest_slow_commands()),
+            Topic::Clients => to_json(&self.inspector().most_recent_clients()),
+            Topic::Keys => return key_report(self.raft),
+        })
+    }
+
+    /// This node's status as JSON. Anti-entropy hears from only one peer per second, so the other peers seem
+    /// to lag long after they have received a write. If any seems to lag, all are queried for the next
+    /// report.
+    fn status_report(&mut self) -> String {
+        let now = self.env.now();
+        let status = self.inspector().status(now);
+        let seems_to_lag = |peer: &PeerLag| peer.alive && peer.missing != Some(0);
+        if now >= self.state.gathers.next_lag_refresh
+            && status.available.as_ref().is_some_and(|available| available.peers.iter().any(seems_to_lag))
+        {
+            self.state.gathers.next_lag_refresh = now + LAG_REFRESH_INTERVAL;
+            self.available.query_version_vectors(&mut Io::new(self.env, self.connections), self.raft);
+        }
+        status_json(&status)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::connection::Connections;
 use crate::connection::info::describe_client;
 use crate::frontend::Frontend;
 use bytes::Bytes;
+use catalog::Catalog;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::acl::{DEFAULT, User};
 use command::{Flags, Spec, id};
@@ -41,6 +42,23 @@ pub(crate) struct Users {
 impl Users {
     pub(crate) fn unknown() -> Self {
         Self { epoch: None, all: BTreeMap::new(), default: Arc::new(Access::nobody()) }
+    }
+
+    /// Compiles the catalog's users, unless they are current. Returns whether the users were replaced.
+    fn refresh(&mut self, meta: &Catalog) -> bool {
+        if self.epoch == Some(meta.users_epoch()) {
+            return false;
+        }
+        let known = &self.all;
+        let compile = |(name, user): (&Bytes, &User)| {
+            let same = known.get(name).filter(|access| access.user() == user);
+            let access = same.cloned().unwrap_or_else(|| Arc::new(Access::new(name.clone(), user.clone())));
+            (name.clone(), access)
+        };
+        let all: BTreeMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
+        let Some(default) = all.get(DEFAULT).cloned() else { return false };
+        *self = Self { epoch: Some(meta.users_epoch()), all, default };
+        true
     }
 
     /// The user of a connection that hasn't authenticated as another.
@@ -171,7 +189,7 @@ impl Frontend<'_> {
     }
 
     fn add_acl_log_entry(&mut self, connection: ConnectionId, denial: Denial) {
-        let Some(id) = self.connections.get(connection).map(|client| client.id()) else { return };
+        let Some(id) = self.connections.id_of(connection) else { return };
         let client = describe_client(&self.inspector(), id);
         let (now, length_max) = (self.env.wall(), self.env.config().acl_log_length_max);
         self.state.acl_log.record(denial, client, now, length_max);
@@ -180,18 +198,9 @@ impl Frontend<'_> {
     /// Recompiles the users and updates all connections, if the catalog's users have changed.
     pub fn refresh_users(&mut self) {
         let Some(meta) = self.raft.catalog() else { return };
-        if self.state.users.epoch == Some(meta.users_epoch()) {
+        if !self.state.users.refresh(meta) {
             return;
         }
-        let known = &self.state.users.all;
-        let compile = |(name, user): (&Bytes, &User)| {
-            let same = known.get(name).filter(|access| access.user() == user);
-            let access = same.cloned().unwrap_or_else(|| Arc::new(Access::new(name.clone(), user.clone())));
-            (name.clone(), access)
-        };
-        let all: BTreeMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
-        let Some(default) = all.get(DEFAULT).cloned() else { return };
-        self.state.users = Users { epoch: Some(meta.users_epoch()), all, default };
         let clients: Vec<ClientId> = self.connections.iter().map(|client| client.id()).collect();
         for id in clients {
             self.refresh_client_user(id);

@@ -181,13 +181,6 @@ impl BlockedClients {
         self.commands.remove(&id)
     }
 
-    /// Records the optimistic transaction of a command's current attempt.
-    fn set_attempt_id(&mut self, id: u64, attempt_id: Option<u64>) {
-        if let Some(command) = self.commands.get_mut(&id) {
-            command.attempt_id = attempt_id;
-        }
-    }
-
     /// Records the expiries that a command's keys have just before its attempt.
     pub(crate) fn set_expiries(&mut self, id: u64, expiries: Vec<(Bytes, UnixMillis)>) {
         if let Some(command) = self.commands.get_mut(&id) {
@@ -289,15 +282,15 @@ impl Blocking<'_> {
         let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
         self.blocked.periodic.extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
         if !cross_shard && self.blocked.is_likely_to_queue(invocation) {
-            self.probe_blocked(id);
+            self.probe(id);
         } else {
-            self.attempt_blocked(id, false);
+            self.attempt(id, false);
         }
         true
     }
 
     /// Asks the leader whether a single-shard pop must queue.
-    fn probe_blocked(&mut self, id: u64) {
+    fn probe(&mut self, id: u64) {
         let (now, blocked) = (self.env.now(), &mut *self.blocked);
         let Some(command) = blocked.commands.get_mut(&id) else { return };
         let Some(group) = command.groups.first().copied() else { return };
@@ -308,12 +301,8 @@ impl Blocking<'_> {
         let (&BlockedCommand { spec, database, protocol, .. }, owned) = (&*command, command.args.clone());
         let (epoch, dialect, args) = (self.raft.mapping_epoch(database), self.env.dialect(), args_of(&owned));
         let invocation = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
-        self.raft.read_op(
-            &mut Io::new(self.env, self.connections),
-            group,
-            waiter,
-            &Op::Wakeup { token, invocation },
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.read_op(io, group, waiter, &Op::Wakeup { token, invocation });
     }
 
     /// Adds a command to the slow log if its successful attempt was slow. Time spent blocked doesn't count.
@@ -323,16 +312,15 @@ impl Blocking<'_> {
         }
         let Some(command) = self.blocked.commands.get(&id) else { return };
         let (ticket, spec, args) = (command.ticket, command.spec, command.args.clone());
-        let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-        self.slow_log.record_slow_reply(self.connections, self.env, ticket, since, spec, &args);
+        self.slow_log.record_reply(self.connections, self.env, ticket, since, spec, &args_of(&args));
     }
 
     /// Replies to a blocked client. The keys of a read-only command aren't tracked here, so the reply is
     /// followed by their invalidation.
-    fn finish_blocked_read(&mut self, id: u64, reply: &[u8]) {
+    fn finish_read(&mut self, id: u64, reply: &[u8]) {
         let command = self.blocked.commands.get(&id).filter(|command| command.spec.is_readonly());
         let read = command.map(|command| (command.ticket, command.spec, command.args.clone()));
-        self.finish_blocked(id, reply);
+        self.finish(id, reply);
         if let Some((ticket, spec, args)) = read.filter(|(ticket, ..)| self.connections.of(*ticket).is_some())
         {
             let args = args_of(&args);
@@ -340,7 +328,7 @@ impl Blocking<'_> {
         }
     }
 
-    fn attempt_blocked(&mut self, id: u64, woken: bool) {
+    fn attempt(&mut self, id: u64, woken: bool) {
         let token = WaitToken { session: self.env.session(), id };
         let is_held = self
             .blocked
@@ -365,29 +353,25 @@ impl Blocking<'_> {
         let (spec, database, protocol, waited) =
             (command.spec, command.database, command.protocol, command.waited);
         let (owned, client, dialect) = (command.args.clone(), command.ticket.client(), self.env.dialect());
-        // `rebind_blocked_databases` keeps the database up to date.
+        // `rebind_databases` keeps the database up to date.
         let epoch = self.raft.mapping_epoch(database);
         if command.cross_shard {
             let request =
                 OwnedInvocation { spec, database, target: None, epoch, protocol, dialect, args: owned };
-            let owner = OccOwner::Blocked { id, client, waited };
-            let requests = vec![request];
-            let attempt_id = self.coordinator.start_occ(
-                &mut Io::new(self.env, self.connections),
-                self.raft,
-                Plan {
-                    owner,
-                    since,
-                    requests,
-                    watched: Vec::new(),
-                    user: None,
-                    is_tracking: false,
-                    can_batch: true,
-                    guards: Default::default(),
-                    receipt: None,
-                },
-            );
-            return self.blocked.set_attempt_id(id, attempt_id);
+            let plan = Plan {
+                owner: OccOwner::Blocked { id, client, waited },
+                since,
+                requests: vec![request],
+                watched: Vec::new(),
+                user: None,
+                is_tracking: false,
+                can_batch: true,
+                guards: Default::default(),
+                receipt: None,
+            };
+            command.attempt_id =
+                self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
+            return;
         }
         let Some(group) = command.groups.first().copied() else { return };
         let (args, pops) = (args_of(&owned), command.pops());
@@ -426,7 +410,7 @@ impl Blocking<'_> {
         if std::mem::take(&mut command.probing) && !reply.as_ref().is_ok_and(|reply| is_nil(reply)) {
             let is_gone = command.client_is_gone(self.connections);
             let woken = command.wakeup_pending && command.registered;
-            return if is_gone { self.finish_blocked(id, b"") } else { self.attempt_blocked(id, woken) };
+            return if is_gone { self.finish(id, b"") } else { self.attempt(id, woken) };
         }
         let since = command.attempt_since.take().unwrap_or(now);
         match reply {
@@ -444,9 +428,9 @@ impl Blocking<'_> {
                 }
                 let Some(command) = self.blocked.commands.get_mut(&id) else { return };
                 if let Some(last) = command.final_reply.take() {
-                    self.finish_blocked(id, &last);
+                    self.finish(id, &last);
                 } else if command.has_timed_out(now, self.env.config().request_timeout) {
-                    self.time_out_blocked(id);
+                    self.time_out(id);
                 } else {
                     self.continue_blocking(id);
                 }
@@ -454,17 +438,17 @@ impl Blocking<'_> {
             Ok(reply) => {
                 if command.client_is_gone(self.connections) {
                     self.requeue(id, &reply);
-                    return self.finish_blocked(id, b"");
+                    return self.finish(id, b"");
                 }
                 self.record_slow_attempt(id, since);
-                self.finish_blocked_read(id, &reply);
+                self.finish_read(id, &reply);
             }
             Err(error) if error.is_contention() || (command.waited && error.is_retryable()) => {
                 self.retry_attempt_later(id);
             }
             Err(error) => {
                 self.log_unknown_outcome(id, &error);
-                self.finish_blocked(id, &error.to_resp());
+                self.finish(id, &error.to_resp());
             }
         }
     }
@@ -476,7 +460,7 @@ impl Blocking<'_> {
         let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         command.wakeup_pending = false;
         if let Some(last) = command.final_reply.take() {
-            return self.finish_blocked(id, &last);
+            return self.finish(id, &last);
         }
         let is_late =
             !command.waited && self.env.now().since(command.began) >= self.env.config().request_timeout;
@@ -487,10 +471,10 @@ impl Blocking<'_> {
                 .into_iter()
                 .any(|group| self.raft.leader_of(self.env, group).is_none())
         {
-            return self.finish_blocked(id, &RequestError::NoLeader.to_resp());
+            return self.finish(id, &RequestError::NoLeader.to_resp());
         }
         // Deregistering lets the leader that sent the wake-up move on to its next waiter.
-        self.deregister_blocked(id);
+        self.deregister(id);
     }
 
     fn continue_blocking(&mut self, id: u64) {
@@ -498,15 +482,15 @@ impl Blocking<'_> {
         if std::mem::take(&mut command.wakeup_pending) {
             // A command that isn't registered anywhere must queue behind the existing waiters.
             let woken = command.registered;
-            self.attempt_blocked(id, woken);
+            self.attempt(id, woken);
         } else {
-            self.register_blocked(id);
+            self.register(id);
         }
     }
 
     /// Moves blocked commands to the database that is now behind their selected index, after a catalog change
     /// such as SWAPDB.
-    pub fn rebind_blocked_databases(&mut self) {
+    pub fn rebind_databases(&mut self) {
         let databases = &self.raft.view().databases;
         let database_at = |index: DatabaseIndex| databases.get(index.0 as usize).copied().flatten();
         let moved: Vec<(u64, Option<DatabaseId>)> = self
@@ -544,20 +528,20 @@ impl Blocking<'_> {
         }
         match self.blocked.commands.get_mut(&id) {
             Some(command) if command.attempt_since.is_some() => command.wakeup_pending = true,
-            Some(_) => self.attempt_blocked(id, true),
+            Some(_) => self.attempt(id, true),
             // The command has ended, and the leader doesn't know yet.
             None => self.pass_wakeup_on(id),
         }
     }
 
     /// Ends a blocked command with a reply, which is empty if the client has gone.
-    fn finish_blocked(&mut self, id: u64, reply: &[u8]) {
-        self.reply_to_blocked(id, reply);
+    fn finish(&mut self, id: u64, reply: &[u8]) {
+        self.reply_to_client(id, reply);
         self.blocked.remove(id);
     }
 
-    fn reply_to_blocked(&mut self, id: u64, reply: &[u8]) {
-        self.deregister_blocked(id);
+    fn reply_to_client(&mut self, id: u64, reply: &[u8]) {
+        self.deregister(id);
         let Some(command) = self.blocked.commands.get(&id).filter(|command| !command.abandoned) else {
             return;
         };
@@ -592,7 +576,7 @@ impl Blocking<'_> {
         if command.attempt_since.is_some() {
             command.final_reply = Some(reply);
         } else {
-            self.finish_blocked(id, &reply);
+            self.finish(id, &reply);
         }
     }
 

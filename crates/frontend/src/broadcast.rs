@@ -12,7 +12,6 @@ use crate::frontend::Frontend;
 use crate::pubsub::is_message;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
-use command::Spec;
 use coordinator::optimistic::QuestionId;
 use env::Env;
 use env::request::{ConnectionId, ReplyTicket};
@@ -76,12 +75,6 @@ struct PartialReply {
     /// For each number of receivers, its position in `rest`, and its encoding once the number is known.
     counts: Vec<(usize, Vec<u8>)>,
     missing: usize,
-}
-
-/// The message of a PUBLISH or SPUBLISH.
-pub(crate) fn message_of(spec: &Spec, args: &[&[u8]]) -> BroadcastRequest {
-    let (channel, message) = (Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]));
-    BroadcastRequest::Publish { sharded: spec.id == command::id::SPUBLISH, channel, message }
 }
 
 impl Broadcasts {
@@ -280,9 +273,7 @@ impl Frontend<'_> {
                     }
                 }
             }
-            PendingReply::CatalogChange(ticket, reply) => {
-                self.changer().reply_to_catalog_change(ticket, &reply)
-            }
+            PendingReply::CatalogChange(ticket, reply) => self.changer().finish(ticket, &reply),
             PendingReply::End => {}
         }
     }

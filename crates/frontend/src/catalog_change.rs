@@ -19,7 +19,7 @@ use env::request::{ConnectionId, ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
-use shard::op::Op;
+use shard::op::{Op, args_of};
 
 /// The error of a flush that has deleted the keys, but has failed to drop their indexes from the catalog.
 const INDEXES_UNCONFIRMED: &[u8] =
@@ -83,23 +83,14 @@ pub(crate) struct CatalogChanger<'a> {
 impl CatalogChanger<'_> {
     /// Proposes a catalog change, and replies when it has taken effect. The connection is suspended
     /// meanwhile, since later commands depend on the change.
-    pub(crate) fn change_catalog(
-        &mut self,
-        connection: ConnectionId,
-        args: &[&[u8]],
-        command: &CatalogCommand,
-    ) {
-        if let Some(ticket) = self.await_catalog_change(connection, args) {
-            self.change_catalog_for(ticket, command, None);
+    pub(crate) fn propose(&mut self, connection: ConnectionId, args: &[&[u8]], command: &CatalogCommand) {
+        if let Some(ticket) = self.begin(connection, args) {
+            self.propose_for(ticket, command, None);
         }
     }
 
     /// Reserves the reply of a command that will change the catalog, and suspends its connection.
-    pub(crate) fn await_catalog_change(
-        &mut self,
-        connection: ConnectionId,
-        args: &[&[u8]],
-    ) -> Option<ReplyTicket> {
+    pub(crate) fn begin(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<ReplyTicket> {
         let ticket = self.connections.ticket(connection, None);
         let client = self.connections.get(connection)?;
         client.suspend();
@@ -114,7 +105,7 @@ impl CatalogChanger<'_> {
 
     /// Proposes a catalog change for a client that already has its ticket. `reply`, if given, is sent on
     /// success.
-    pub(crate) fn change_catalog_for(
+    pub(crate) fn propose_for(
         &mut self,
         ticket: ReplyTicket,
         command: &CatalogCommand,
@@ -125,17 +116,13 @@ impl CatalogChanger<'_> {
         if let Some((catalog, bytes_max)) = self.raft.catalog().zip(bytes_max)
             && !self.catalog_changes.size.admit(catalog, command, encoded.len(), bytes_max)
         {
-            return self.reply_to_catalog_change(ticket, NO_ROOM);
+            return self.finish(ticket, NO_ROOM);
         }
         if let Some(reply) = reply {
             self.catalog_changes.replies.push((ticket, reply));
         }
-        self.raft.write(
-            &mut Io::new(self.env, self.connections),
-            GroupId::META,
-            Waiter::Catalog(ticket),
-            &Op::Catalog(&encoded),
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.write(io, GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&encoded));
     }
 
     /// Drops indexes for a command that has deleted their keys, and then sends `reply` (by default OK).
@@ -151,7 +138,7 @@ impl CatalogChanger<'_> {
         let is_flush = matches!(change, IndexChange::Clear(_));
         let error = if is_flush { INDEXES_UNCONFIRMED } else { INDEXES_REMAIN };
         self.catalog_changes.deletions.push((ticket, error));
-        self.change_catalog_for(ticket, &CatalogCommand::Index(change), reply);
+        self.propose_for(ticket, &CatalogCommand::Index(change), reply);
     }
 
     /// Holds a reply back until this node has applied the catalog up to `as_of`.
@@ -166,11 +153,17 @@ impl CatalogChanger<'_> {
     }
 
     /// Sends the reply to a catalog change, and records it in the slow log if necessary.
-    pub(crate) fn reply_to_catalog_change(&mut self, ticket: ReplyTicket, reply: &[u8]) {
+    pub(crate) fn finish(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         if let Some(at) = self.catalog_changes.requests.iter().position(|(request, ..)| *request == ticket) {
             let (_, spec, args) = self.catalog_changes.requests.swap_remove(at);
-            let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-            self.slow_log.record_slow_reply(self.connections, self.env, ticket, ticket.since(), spec, &args);
+            self.slow_log.record_reply(
+                self.connections,
+                self.env,
+                ticket,
+                ticket.since(),
+                spec,
+                &args_of(&args),
+            );
         }
         self.connections.reply(ticket, reply);
     }
@@ -238,7 +231,7 @@ impl CatalogChanger<'_> {
             }
         }
         for (ticket, reply) in replies {
-            self.reply_to_catalog_change(ticket, &reply);
+            self.finish(ticket, &reply);
         }
     }
 }
@@ -304,7 +297,7 @@ impl Frontend<'_> {
             Err(_) if let Some((_, error)) = deletion => Bytes::from_static(error),
             Err(error) => error.to_resp(),
         };
-        self.changer().reply_to_catalog_change(ticket, &reply);
+        self.changer().finish(ticket, &reply);
     }
 
     /// Completes the catalog changes that this node has applied, or that have reached the request timeout.
@@ -327,7 +320,7 @@ impl Frontend<'_> {
             // its catalog. For other changes, a node can't tell that it is behind.
             let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
             if request.is_some_and(|(_, spec, _)| spec.id == id::SCRIPT_LOAD) {
-                self.changer().reply_to_catalog_change(ticket, &reply);
+                self.changer().finish(ticket, &reply);
             } else {
                 self.reply_when_catalog_applied(ticket, as_of, reply);
             }
@@ -342,14 +335,14 @@ impl Frontend<'_> {
         let index = self.connections.of(ticket).filter(|_| is_in_time).map(|client| client.database());
         let Some(((_, spec, args), index)) = request.cloned().zip(index) else {
             let error = b"-TRYAGAIN not executed: another command has just changed the index; retry\r\n";
-            return self.changer().reply_to_catalog_change(ticket, error);
+            return self.changer().finish(ticket, error);
         };
         if self.raft.view_as_of() < as_of {
             return self.state.catalog_changes.overtaken.push((ticket, as_of));
         }
         match self.change_of_index(ticket.connection(), index, spec, &shard::op::args_of(&args)) {
-            Ok(change) => self.changer().change_catalog_for(ticket, &CatalogCommand::Index(change), None),
-            Err(error) => self.changer().reply_to_catalog_change(ticket, &crate::search::error_reply(error)),
+            Ok(change) => self.changer().propose_for(ticket, &CatalogCommand::Index(change), None),
+            Err(error) => self.changer().finish(ticket, &crate::search::error_reply(error)),
         }
     }
 }

@@ -9,7 +9,7 @@
 //! or dropped before every shard has logged a fence.
 
 use crate::connection::Connections;
-use crate::databases::{index_selected_by_name, knows_database, needs_quorum};
+use crate::databases::{index_selected_by_name, knows_database};
 use crate::frontend::Frontend;
 use crate::indexes::{INDEX_UNCONFIRMED, knows_index};
 use crate::scripts::map_reduce::is_map_reduce;
@@ -79,14 +79,10 @@ pub struct CatalogBarrier<'a> {
 
 impl CatalogBarrier<'_> {
     /// Asks the meta group's leader for its index.
-    fn start_catalog_sync(&mut self, id: ClientId) {
+    fn start(&mut self, id: ClientId) {
         self.catalog_syncs.clients.insert(id, CatalogSync::Querying);
-        self.raft.read_op(
-            &mut Io::new(self.env, self.connections),
-            GroupId::META,
-            Waiter::CatalogSync(id),
-            &Op::Catalog(b""),
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.read_op(io, GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
     }
 
     /// Confirms the databases that a command selects by name, by a read that a shard rejects if the mapping
@@ -107,18 +103,14 @@ impl CatalogBarrier<'_> {
         let (id, probe) =
             (client.id(), Transaction { watched, epoch: view.swaps.epoch(), ..Default::default() });
         self.catalog_syncs.clients.insert(id, CatalogSync::Probing);
-        self.raft.read_op(
-            &mut Io::new(self.env, self.connections),
-            group,
-            Waiter::CatalogSync(id),
-            &Op::Transaction(probe),
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.read_op(io, group, Waiter::CatalogSync(id), &Op::Transaction(probe));
         true
     }
 
     /// True if a command names a job, or an unknown script, index or database, and must wait for a catalog
     /// read barrier.
-    fn must_sync_catalog(
+    fn must_wait(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
@@ -180,7 +172,7 @@ impl CatalogBarrier<'_> {
                 && self.probe_mapping(connection, spec, args) => {}
             None => {
                 base::mark!("catalog_sync_started");
-                self.start_catalog_sync(id);
+                self.start(id);
             }
         }
         self.connections.suspend(connection);
@@ -206,7 +198,7 @@ impl CatalogBarrier<'_> {
                 index_selected_by_name(self.raft, spec, args).and_then(|index| self.raft.database(index));
             let takes_number = matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
                 || matches!(spec.id, id::DATABASE_INFO | id::DATABASE_LIST) && self.env.just_resumed()
-                || uses_selected && needs_quorum(self.raft, client);
+                || uses_selected && client.needs_quorum(self.raft);
             // Without the catalog's quorum, skip the barrier for numbers: a catalog change fails anyway, and
             // a read must still work. A selection by name is always confirmed, because it outlasts its
             // command.
@@ -228,7 +220,7 @@ impl CatalogBarrier<'_> {
     }
 
     /// Handles the leader's index, or a shard's reply to a probe. On an error the barrier ends at once.
-    pub fn handle_catalog_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
+    pub fn handle_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
         let Some(sync) = self.catalog_syncs.clients.get_mut(&client) else { return };
         let index = reply.ok().and_then(|reply| match sync {
             CatalogSync::Probing => Some(0),
@@ -239,7 +231,7 @@ impl CatalogBarrier<'_> {
     }
 
     /// Resumes the clients whose barrier the local catalog has reached.
-    pub(crate) fn finish_catalog_syncs(&mut self) {
+    pub(crate) fn resume_clients(&mut self) {
         let known = self.raft.replica(GroupId::META).map_or(Index::ZERO, |meta| meta.machine().applied());
         for (client, sync) in &mut self.catalog_syncs.clients {
             *sync = match *sync {
@@ -264,7 +256,7 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> Result<bool, Bytes> {
-        Ok(self.barrier().must_sync_catalog(connection, spec, args)?
+        Ok(self.barrier().must_wait(connection, spec, args)?
             || self
                 .swapper()
                 .must_wait_for_bound_swap(connection, spec, args)

@@ -21,7 +21,7 @@ mod client_list;
 mod cluster;
 mod commandlog;
 mod config;
-pub(crate) mod connection;
+mod connection;
 mod database;
 mod debug;
 mod debug_journey;
@@ -30,7 +30,7 @@ mod info;
 mod latency;
 pub(crate) mod pubsub;
 mod replicas;
-pub(crate) mod scripting;
+mod scripting;
 mod server;
 mod sihai;
 mod tracking;
@@ -42,19 +42,19 @@ impl Frontend<'_> {
         let result = match container {
             _ if spec.group == command::spec::Group::PubSub => self.pubsub_command(connection, spec, args),
             _ if spec.group == command::spec::Group::Search => self.search_command(connection, spec, args),
-            "acl" => self.acl_commands().acl_command(connection, spec, args),
+            "acl" => self.acl_commands().run(connection, spec, args),
             "client" => self.client_command(connection, spec, args),
             "cluster" => self.cluster_command(connection, spec, args),
             "clusterscan" => self.scatterer().cluster_scan(connection, args),
             "sentinel" => self.sentinel_command(connection, spec, args),
             "sihai" => self.sihai_command(connection, spec, args),
             "monitor" => {
-                self.monitoring().begin_monitoring(connection);
+                self.monitoring().add(connection);
                 Ok(())
             }
             "script" => self.loader().script_command(connection, spec, args),
             "function" => self.loader().function_command(connection, spec, args),
-            "job" => self.jobs().job_command(connection, spec, args),
+            "job" => self.jobs().run(connection, spec, args),
             "slowlog" => self.diagnostics().slowlog_command(connection, spec, args),
             "commandlog" => self.diagnostics().commandlog_command(connection, spec, args),
             "hotkeys" => self.diagnostics().hotkeys_command(connection, spec, args),

@@ -30,6 +30,7 @@ mod drain;
 pub(crate) mod eviction;
 mod failure;
 mod held_replies;
+pub(crate) mod hello;
 pub(crate) mod ids;
 pub(crate) mod info;
 mod input;
@@ -223,6 +224,11 @@ impl Connections {
         self.clients.get(connection.index())?.as_deref()
     }
 
+    /// The id of a connection's client.
+    pub(crate) fn id_of(&self, connection: ConnectionId) -> Option<ClientId> {
+        self.at(connection).map(Client::id)
+    }
+
     /// The ticket's client, if it is still connected.
     pub(crate) fn of(&mut self, ticket: ReplyTicket) -> Option<&mut Client> {
         self.get(ticket.connection()).filter(|client| client.id == ticket.client())
@@ -252,6 +258,13 @@ impl Connections {
             continues: false,
         });
         ReplyTicket::new(connection, client.id, client.next_sequence() - 1, client.arrived)
+    }
+
+    /// Reserves the current command's reply like `ticket`, and makes the client's later commands wait for it.
+    pub(crate) fn suspend_for_reply(&mut self, connection: ConnectionId) -> ReplyTicket {
+        let ticket = self.ticket(connection, None);
+        self.suspend(connection);
+        ticket
     }
 
     /// Replies to the current command at once. The reply is queued if earlier ones are pending.

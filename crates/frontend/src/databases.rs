@@ -1,15 +1,15 @@
 //! Resolves the database numbers and names in a client's command, by this node's catalog. The lookups change
 //! nothing. `catalog_sync` decides whether that catalog is recent enough.
 
-use crate::connection::Client;
-use base::{DatabaseId, DatabaseIndex};
+use base::{DatabaseId, DatabaseIndex, MappingEpoch};
 use catalog::modes::{CROSS_AVAILABLE, CROSS_MODE};
-use catalog::state::databases::{have_same_mode, is_available, is_consistent};
+use catalog::state::databases::{have_same_mode, is_available};
 use catalog::{Catalog, modes};
-use command::{Spec, id};
+use command::{Dialect, Spec, id};
 use env::Env;
 use multiraft::MultiRaft;
-use shard::op::{Args, Invocation};
+use resp::Protocol;
+use shard::op::{Args, Invocation, args_of};
 use std::borrow::Cow;
 /// Resolves an index or a name in this catalog.
 pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
@@ -63,18 +63,13 @@ pub(crate) fn find_database(raft: &MultiRaft, arg: &[u8]) -> Result<(DatabaseInd
     })
 }
 
-/// Whether a client has selected a consistent database. An outage doesn't affect the other databases.
-pub(crate) fn needs_quorum(raft: &MultiRaft, client: &Client) -> bool {
-    raft.database(client.database()).is_none_or(is_consistent)
-}
-
 /// Binds a command to a database and protocol, and checks it against the database's mode and the write
 /// size limit. The error is the client's reply.
 pub(crate) fn invocation_in<'a>(
     env: &Env,
     raft: &MultiRaft,
-    index: base::DatabaseIndex,
-    protocol: resp::Protocol,
+    index: DatabaseIndex,
+    protocol: Protocol,
     spec: &'static Spec,
     args: &[&'a [u8]],
 ) -> Result<Invocation<'a>, Cow<'static, str>> {
@@ -109,4 +104,22 @@ pub(crate) fn invocation_in<'a>(
     let dialect = env.dialect();
     let epoch = raft.mapping_epoch(database);
     Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
+}
+
+/// A command that the gateway generates itself. Its reply doesn't depend on the client's dialect.
+pub(crate) fn own_invocation<'a>(
+    spec: &'static Spec,
+    (database, epoch): (DatabaseId, MappingEpoch),
+    protocol: Protocol,
+    args: &'a [impl AsRef<[u8]>],
+) -> Invocation<'a> {
+    Invocation {
+        spec,
+        database,
+        target: None,
+        epoch,
+        protocol,
+        dialect: Dialect::Redis7,
+        args: args_of(args),
+    }
 }

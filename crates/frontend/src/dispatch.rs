@@ -143,7 +143,7 @@ impl Frontend<'_> {
         if is_slow(self.env, took)
             && let Some(client) = self.connections.at(connection)
         {
-            self.state.slow_log.record_slow(self.env, client, spec, args, took, Vec::new());
+            self.state.slow_log.record(self.env, client, spec, args, took, Vec::new());
         }
     }
 
@@ -276,7 +276,7 @@ impl Frontend<'_> {
             return false;
         }
         if !self.state.monitors.is_empty() && !is_repeated {
-            self.monitoring().feed_monitors(connection, spec, args);
+            self.monitoring().feed(connection, spec, args);
         }
         self.state.history.count_accesses(self.raft, index, *key_slot, spec, args);
         true
@@ -306,7 +306,7 @@ impl Frontend<'_> {
         };
         if self.connections.at(connection).is_some_and(|client| !client.reroute.has_backlog()) {
             if !self.state.monitors.is_empty() {
-                self.monitoring().feed_monitors(connection, spec, args);
+                self.monitoring().feed(connection, spec, args);
             }
             audit(self.connections, self.env, connection, spec, args);
         }
@@ -325,9 +325,9 @@ impl Frontend<'_> {
             self.connections.suspend(connection);
             return true;
         }
-        self.state.split_hold.is_on() && self.split_holder().must_wait_for_split(connection, spec, args)
+        self.state.split_hold.is_on() && self.split_holder().must_wait(connection, spec, args)
             || self.state.swap_hold.is_on(&self.state.swaps, self.raft.view())
-                && self.swapper().must_wait_for_swap(connection, spec)
+                && self.swapper().must_wait(connection, spec)
             || self.must_wait_to_publish(connection, spec)
     }
 
@@ -384,10 +384,7 @@ impl Frontend<'_> {
     #[inline]
     fn reject_by_state(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         if spec.is_write() && self.raft.lacks_replicas() {
-            if let Some(client) = self.connections.get(connection) {
-                client.transaction.abort();
-            }
-            self.connections.reply_error(connection, NO_REPLICAS);
+            self.connections.reject(connection, NO_REPLICAS);
             return true;
         }
         if self.state.subscriptions.violates_subscribe_mode(self.connections, connection, spec) {

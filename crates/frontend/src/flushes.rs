@@ -106,8 +106,9 @@ impl Flusher<'_> {
 
     /// Drops indexes for a flush whose reply nobody awaits.
     pub(crate) fn drop_unawaited(&mut self, change: IndexChange) {
+        let io = &mut Io::new(self.env, self.connections);
         self.raft.write(
-            &mut Io::new(self.env, self.connections),
+            io,
             GroupId::META,
             Waiter::None,
             &Op::Catalog(&CatalogCommand::Index(change).to_bytes()),

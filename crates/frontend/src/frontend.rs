@@ -176,7 +176,7 @@ impl<'a> Frontend<'a> {
         self.evict_clients();
         self.tick_closed_in_exec();
         self.wait_commands().tick_sync_waits();
-        self.jobs().tick_job_waiters();
+        self.jobs().tick();
         self.tick_searches();
         self.invalidator().tick();
         self.blocking().tick();
@@ -184,7 +184,7 @@ impl<'a> Frontend<'a> {
         self.state.script_loads.tick(self.env);
         self.state.pause.tick(self.connections, self.env, self.raft);
         self.split_holder().tick();
-        self.swapper().refresh_swap_hold();
+        self.swapper().refresh_hold();
         self.diagnostics().tick_sleepers();
         self.connections.tick_output();
         self.connections.tick_admission();
@@ -212,14 +212,14 @@ impl<'a> Frontend<'a> {
         self.state.broadcasts.ack_catalog_applied(self.env, self.raft);
         self.swapper().advance_swaps();
         self.swapper().poll_local_fences();
-        self.placer().poll_placement_changes();
+        self.placer().poll_overtaken();
         self.poll_catalog_changes();
-        self.barrier().finish_catalog_syncs();
+        self.barrier().resume_clients();
         if self.env.tracer().is_on() {
             self.diagnostics().finish_traces();
         }
         self.changer().poll_drop_waiters();
-        self.jobs().poll_job_waiters();
+        self.jobs().poll();
     }
 
     /// Hands the clients' output to the driver.

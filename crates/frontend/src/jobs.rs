@@ -55,12 +55,7 @@ pub(crate) struct JobCommands<'a> {
 }
 
 impl JobCommands<'_> {
-    pub(crate) fn job_command(
-        &mut self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> CommandResult {
+    pub(crate) fn run(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> CommandResult {
         let control = match spec.short_name() {
             "start" => return self.start_job(connection, args),
             "help" => return self.reply(connection).help("job"),
@@ -76,11 +71,7 @@ impl JobCommands<'_> {
             _ => Control::Rate(start::count(args[3], "RATE")?),
         };
         let id = self.find_job(connection, args[2])?;
-        self.changer().change_catalog(
-            connection,
-            args,
-            &CatalogCommand::Job(JobChange::Control(id, control)),
-        );
+        self.changer().propose(connection, args, &CatalogCommand::Job(JobChange::Control(id, control)));
         Ok(())
     }
 
@@ -136,10 +127,9 @@ impl JobCommands<'_> {
         let job = self.find_job(connection, name)?;
         // Cap the timeout at about 35 years, so that the deadline can't overflow.
         let deadline = millis.map(|millis| self.env.now() + Duration::from_millis(millis.min(1 << 40)));
-        let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend(connection);
+        let ticket = self.connections.suspend_for_reply(connection);
         self.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: None });
-        self.tick_job_waiters();
+        self.tick();
         Ok(())
     }
 
@@ -147,27 +137,27 @@ impl JobCommands<'_> {
     /// stopped.
     pub(crate) fn await_job_stop(&mut self, ticket: ReplyTicket, job: JobId, as_of: Index) {
         if base::bug!(self.env.config().bugs.job_stop_skips_fences) {
-            return self.changer().reply_to_catalog_change(ticket, b"+OK\r\n");
+            return self.changer().finish(ticket, b"+OK\r\n");
         }
         let deadline = Some(ticket.since() + self.env.config().request_timeout);
         self.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: Some(as_of) });
-        self.tick_job_waiters();
+        self.tick();
     }
 
     /// Answers the waiting clients, if the catalog has changed.
     #[inline]
-    pub(crate) fn poll_job_waiters(&mut self) {
+    pub(crate) fn poll(&mut self) {
         if !self.job_waiters.waiters.is_empty() && self.job_waiters.checked != self.raft.view_as_of() {
-            self.tick_job_waiters();
+            self.tick();
         }
     }
 
     /// Answers the clients whose job has stopped or whose time is up, and forgets disconnected clients.
-    pub(crate) fn tick_job_waiters(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.job_waiters.checked = self.raft.view_as_of();
         for waiter in std::mem::take(&mut self.job_waiters.waiters) {
             match reply_for(self.env, self.raft, &waiter) {
-                Some(reply) => self.changer().reply_to_catalog_change(waiter.ticket, &reply),
+                Some(reply) => self.changer().finish(waiter.ticket, &reply),
                 None if waiter.stop.is_some() || self.connections.is_connected(waiter.ticket) => {
                     self.job_waiters.waiters.push(waiter)
                 }

@@ -5,6 +5,7 @@
 //! changed key stays, and the client gets an error, so no acknowledged write is lost.
 
 use crate::connection::Connections;
+use crate::databases::own_invocation;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::operation_ids::OperationIds;
 use crate::swap::Swaps;
@@ -19,7 +20,7 @@ use env::{Env, Io};
 use multiraft::MultiRaft;
 use resp::{Frame, Protocol, Writer};
 use shard::errors::RequestError;
-use shard::op::{Args, Invocation, Op, Transaction, Watched, encode_op};
+use shard::op::{Op, Transaction, Watched, args_of, encode_op};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bytes that one MIGRATE transfers.
@@ -83,9 +84,111 @@ impl Migration {
         self.failed.get_or_insert(error);
     }
 
+    /// Records a shard's reply in the current stage. `check_size` fails if so many bytes of values don't fit.
+    fn record_reply(
+        &mut self,
+        at: u32,
+        reply: Result<Bytes, RequestError>,
+        check_size: impl FnOnce(usize) -> Result<(), RequestError>,
+    ) {
+        self.pending = self.pending.saturating_sub(1);
+        match (reply, self.stage) {
+            (Err(error), _) => self.fail(error.to_resp()),
+            (Ok(versions), Stage::Versions) => {
+                let (versions, _) = versions.as_chunks::<8>();
+                let keys: Vec<usize> = self.of_group(GroupId(at)).collect();
+                for (key, version) in keys.into_iter().zip(versions) {
+                    self.keys[key].version = Revision(u64::from_le_bytes(*version));
+                }
+            }
+            (Ok(outcome), Stage::Values) => {
+                let keys: Vec<usize> = self.of_group(GroupId(at)).collect();
+                let mut rest = outcome.get(1..).unwrap_or_default();
+                for key in keys {
+                    let mut next = || {
+                        let (reply, after) = split::next_reply(rest);
+                        rest = after;
+                        Frame::parse(reply).ok().flatten().map(|(frame, _)| frame)
+                    };
+                    match (next(), next()) {
+                        (Some(Frame::Integer(ttl)), Some(Frame::Bulk(value))) => {
+                            // A TTL of 0 would mean no expiry to RESTORE, so a key that is just expiring gets
+                            // 1 ms.
+                            let ttl_ms = if ttl == -1 { 0 } else { u64::try_from(ttl).unwrap_or(0).max(1) };
+                            self.keys[key].value = Some((ttl_ms, value.into()));
+                        }
+                        (Some(Frame::Error(error)), _) | (_, Some(Frame::Error(error))) => {
+                            self.fail([b"-", &error[..], b"\r\n"].concat().into())
+                        }
+                        _ => {}
+                    }
+                }
+                // Each shard has checked only its own values, so the total size is checked here.
+                let values = self.keys.iter().filter_map(|entry| entry.value.as_ref());
+                if let Err(error) = check_size(values.map(|(_, it)| it.len()).sum()) {
+                    self.fail(error.to_resp());
+                    self.keys.iter_mut().for_each(|entry| entry.value = None);
+                }
+            }
+            (Ok(outcome), _) => {
+                if outcome.first() != Some(&1) {
+                    let key = self.keys.get(at as usize).map(|entry| entry.key.clone()).unwrap_or_default();
+                    let key = String::from_utf8_lossy(&key).replace(['\r', '\n'], " ");
+                    self.fail(Bytes::from(format!(
+                        "-ERR '{key}' has changed while it was moved: it stays here as it is, and the target has the value that it \
+                         held before. Delete that, or move it again with REPLACE\r\n"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Records which keys the target has accepted, and frees their values.
+    fn record_transfer(&mut self, outcome: MigrateOutcome) {
+        let (replies, broke) = match outcome {
+            MigrateOutcome::Unreachable => {
+                self.fail(Bytes::from_static(b"-IOERR error or timeout connecting to the client\r\n"));
+                (Vec::new(), true)
+            }
+            MigrateOutcome::Interrupted(replies) => (replies, true),
+            MigrateOutcome::Complete(replies) => (replies, false),
+        };
+        let mut rest = &replies[..];
+        let mut next = || {
+            let (frame, taken) = Frame::parse(rest).ok().flatten()?;
+            rest = &rest[taken..];
+            Some(frame.error().map_or(Ok(()), |error| Err(error.into_owned())))
+        };
+        let target_error = |error: String| {
+            Bytes::from(format!(
+                "-ERR Target instance replied with error: {}\r\n",
+                error.replace(['\r', '\n'], " ")
+            ))
+        };
+        let has_credentials = Migrate::parse(&args_of(&self.args)).is_ok_and(|it| it.credentials.is_some());
+        let opening: Vec<_> = (0..1 + usize::from(has_credentials)).map(|_| next()).collect();
+        for error in opening.into_iter().flatten().filter_map(Result::err) {
+            self.failed.get_or_insert(target_error(error));
+        }
+        let is_open = self.failed.is_none();
+        for entry in self.keys.iter_mut().filter(|entry| entry.value.is_some()) {
+            match next() {
+                Some(Ok(())) => entry.restored = is_open,
+                Some(Err(error)) => {
+                    self.failed.get_or_insert(target_error(error));
+                }
+                None => {}
+            }
+            entry.value = None;
+        }
+        if broke {
+            self.fail(Bytes::from_static(b"-IOERR error or timeout reading to target instance\r\n"));
+        }
+    }
+
     /// The encoded commands for the target, and their number.
     fn requests(&self) -> (Bytes, usize) {
-        let args: Vec<&[u8]> = self.args.iter().map(|arg| &arg[..]).collect();
+        let args = args_of(&self.args);
         let (mut bytes, mut count) = (Vec::new(), 0);
         let Ok(migrate) = Migrate::parse(&args) else { return (Bytes::new(), 0) };
         let mut send = |args: &[&[u8]]| {
@@ -154,10 +257,9 @@ impl Migrator<'_> {
                 restored: false,
             })
             .collect();
-        let ticket = self.connections.ticket(connection, None);
         // Later commands must find the keys gone.
-        self.connections.suspend(connection);
-        let migration_id = self.operation_ids.allocate();
+        let ticket = self.connections.suspend_for_reply(connection);
+        let id = self.operation_ids.allocate();
         let migration = Migration {
             ticket,
             spec,
@@ -170,14 +272,14 @@ impl Migrator<'_> {
             pending: 0,
             failed: None,
         };
-        self.migrations.active.insert(migration_id, migration);
-        self.read_migrating_keys(migration_id);
+        self.migrations.active.insert(id, migration);
+        self.read_keys(id);
         Ok(())
     }
 
     /// Reads the keys from their shards: their versions or their values, depending on the stage.
-    fn read_migrating_keys(&mut self, migration_id: u64) {
-        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
+    fn read_keys(&mut self, id: u64) {
+        let Some(migration) = self.migrations.active.get_mut(&id) else { return };
         let (stage, database) = (migration.stage, (migration.database, migration.epoch));
         let mut groups: BTreeMap<GroupId, Vec<Bytes>> = BTreeMap::new();
         for entry in &migration.keys {
@@ -194,7 +296,10 @@ impl Migrator<'_> {
             match stage {
                 Stage::Versions => {
                     let (spec, args) = invocation("watch", &keys);
-                    encode_op(&mut query, &Op::Command(invocation_of(spec, database, &args)));
+                    encode_op(
+                        &mut query,
+                        &Op::Command(own_invocation(spec, database, Protocol::Resp2, &args)),
+                    );
                 }
                 _ => {
                     let commands: Vec<_> = keys
@@ -203,87 +308,39 @@ impl Migrator<'_> {
                             ["pttl", "dump"].map(|name| invocation(name, std::slice::from_ref(key)))
                         })
                         .collect();
-                    let commands =
-                        commands.iter().map(|(spec, args)| invocation_of(spec, database, args)).collect();
+                    let commands = commands
+                        .iter()
+                        .map(|(spec, args)| own_invocation(spec, database, Protocol::Resp2, args))
+                        .collect();
                     encode_op(
                         &mut query,
                         &Op::Transaction(Transaction { commands, ..Transaction::default() }),
                     );
                 }
             }
-            let waiter = self.migration_waiter(migration_id, group.0);
+            let waiter = self.waiter(id, group.0);
             self.raft.read(&mut Io::new(self.env, self.connections), group, waiter, query.into(), false);
         }
     }
 
     /// Handles a shard's reply. `at` is the group for a read, and the key's position for a deletion.
-    pub fn handle_migration_reply(&mut self, migration_id: u64, at: u32, reply: Result<Bytes, RequestError>) {
-        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
-        migration.pending = migration.pending.saturating_sub(1);
-        match (reply, migration.stage) {
-            (Err(error), _) => migration.fail(error.to_resp()),
-            (Ok(versions), Stage::Versions) => {
-                let (versions, _) = versions.as_chunks::<8>();
-                let keys: Vec<usize> = migration.of_group(GroupId(at)).collect();
-                for (key, version) in keys.into_iter().zip(versions) {
-                    migration.keys[key].version = Revision(u64::from_le_bytes(*version));
-                }
-            }
-            (Ok(outcome), Stage::Values) => {
-                let keys: Vec<usize> = migration.of_group(GroupId(at)).collect();
-                let mut rest = outcome.get(1..).unwrap_or_default();
-                for key in keys {
-                    let mut next = || {
-                        let (reply, after) = split::next_reply(rest);
-                        rest = after;
-                        Frame::parse(reply).ok().flatten().map(|(frame, _)| frame)
-                    };
-                    match (next(), next()) {
-                        (Some(Frame::Integer(ttl)), Some(Frame::Bulk(value))) => {
-                            // A TTL of 0 would mean no expiry to RESTORE, so a key that is just expiring gets
-                            // 1 ms.
-                            let ttl_ms = if ttl == -1 { 0 } else { u64::try_from(ttl).unwrap_or(0).max(1) };
-                            migration.keys[key].value = Some((ttl_ms, value.into()));
-                        }
-                        (Some(Frame::Error(error)), _) | (_, Some(Frame::Error(error))) => {
-                            migration.fail([b"-", &error[..], b"\r\n"].concat().into())
-                        }
-                        _ => {}
-                    }
-                }
-                // Each shard has checked only its own values, so the total size is checked here.
-                let values = migration.keys.iter().filter_map(|entry| entry.value.as_ref());
-                if let Err(error) = self.raft.check_reply_size(self.env, values.map(|(_, it)| it.len()).sum())
-                {
-                    migration.fail(error.to_resp());
-                    migration.keys.iter_mut().for_each(|entry| entry.value = None);
-                }
-            }
-            (Ok(outcome), _) => {
-                if outcome.first() != Some(&1) {
-                    let key =
-                        migration.keys.get(at as usize).map(|entry| entry.key.clone()).unwrap_or_default();
-                    let key = String::from_utf8_lossy(&key).replace(['\r', '\n'], " ");
-                    migration.fail(Bytes::from(format!(
-                        "-ERR '{key}' has changed while it was moved: it stays here as it is, and the target has the value that it \
-                         held before. Delete that, or move it again with REPLACE\r\n"
-                    )));
-                }
-            }
-        }
+    pub fn handle_reply(&mut self, id: u64, at: u32, reply: Result<Bytes, RequestError>) {
+        let Some(migration) = self.migrations.active.get_mut(&id) else { return };
+
+        migration.record_reply(at, reply, |bytes| self.raft.check_reply_size(self.env, bytes));
         if migration.pending == 0 {
-            self.advance_migration(migration_id);
+            self.advance(id);
         }
     }
 
     /// Starts a migration's next stage, once all replies of the current stage have arrived.
-    fn advance_migration(&mut self, migration_id: u64) {
-        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
+    fn advance(&mut self, id: u64) {
+        let Some(migration) = self.migrations.active.get_mut(&id) else { return };
         match migration.stage {
-            Stage::Versions | Stage::Values if migration.failed.is_some() => self.end_migration(migration_id),
+            Stage::Versions | Stage::Values if migration.failed.is_some() => self.end(id),
             Stage::Versions => {
                 migration.stage = Stage::Values;
-                self.read_migrating_keys(migration_id);
+                self.read_keys(id);
             }
             Stage::Values => {
                 let values = migration.keys.iter().filter_map(|entry| entry.value.as_ref());
@@ -297,72 +354,31 @@ impl Migrator<'_> {
                     )));
                 }
                 if migration.failed.is_some() {
-                    return self.end_migration(migration_id);
+                    return self.end(id);
                 }
                 migration.stage = Stage::Transfer;
                 let (bytes, replies) = migration.requests();
-                let args: Vec<&[u8]> = migration.args.iter().map(|arg| &arg[..]).collect();
+                let args = args_of(&migration.args);
                 let (host, port) = (String::from_utf8_lossy(args[1]), String::from_utf8_lossy(args[2]));
                 let address =
                     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
                 let timeout = Migrate::parse(&args).map_or(Duration::ZERO, |migrate| migrate.timeout);
-                self.env.emit(Effect::Migrate { id: migration_id, address, timeout, bytes, replies });
+                self.env.emit(Effect::Migrate { id, address, timeout, bytes, replies });
             }
-            Stage::Transfer | Stage::Deletion => self.end_migration(migration_id),
+            Stage::Transfer | Stage::Deletion => self.end(id),
         }
     }
 
     /// Handles the driver's result of the transfer to the target.
-    pub fn handle_migration_transfer(&mut self, migration_id: u64, outcome: MigrateOutcome) {
-        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
-        let (replies, broke) = match outcome {
-            MigrateOutcome::Unreachable => {
-                migration.fail(Bytes::from_static(b"-IOERR error or timeout connecting to the client\r\n"));
-                (Vec::new(), true)
-            }
-            MigrateOutcome::Interrupted(replies) => (replies, true),
-            MigrateOutcome::Complete(replies) => (replies, false),
-        };
-        let mut rest = &replies[..];
-        let mut next = || {
-            let (frame, taken) = Frame::parse(rest).ok().flatten()?;
-            rest = &rest[taken..];
-            Some(frame.error().map_or(Ok(()), |error| Err(error.into_owned())))
-        };
-        let target_error = |error: String| {
-            Bytes::from(format!(
-                "-ERR Target instance replied with error: {}\r\n",
-                error.replace(['\r', '\n'], " ")
-            ))
-        };
-        let has_credentials = {
-            let args: Vec<&[u8]> = migration.args.iter().map(|arg| &arg[..]).collect();
-            Migrate::parse(&args).is_ok_and(|migrate| migrate.credentials.is_some())
-        };
-        let opening: Vec<_> = (0..1 + usize::from(has_credentials)).map(|_| next()).collect();
-        for error in opening.into_iter().flatten().filter_map(Result::err) {
-            migration.failed.get_or_insert(target_error(error));
-        }
-        let is_open = migration.failed.is_none();
-        for entry in migration.keys.iter_mut().filter(|entry| entry.value.is_some()) {
-            match next() {
-                Some(Ok(())) => entry.restored = is_open,
-                Some(Err(error)) => {
-                    migration.failed.get_or_insert(target_error(error));
-                }
-                None => {}
-            }
-            entry.value = None;
-        }
-        if broke {
-            migration.fail(Bytes::from_static(b"-IOERR error or timeout reading to target instance\r\n"));
-        }
-        self.delete_moved(migration_id);
+    pub fn handle_transfer(&mut self, id: u64, outcome: MigrateOutcome) {
+        let Some(migration) = self.migrations.active.get_mut(&id) else { return };
+        migration.record_transfer(outcome);
+        self.delete_moved(id);
     }
 
     /// Deletes the keys that the target has accepted, each only if its version is unchanged.
-    fn delete_moved(&mut self, migration_id: u64) {
-        let Some(migration) = self.migrations.active.get_mut(&migration_id) else { return };
+    fn delete_moved(&mut self, id: u64) {
+        let Some(migration) = self.migrations.active.get_mut(&id) else { return };
         migration.stage = Stage::Deletion;
         let database = migration.database;
         let gone: Vec<(u32, GroupId, Bytes, Revision)> = migration
@@ -374,7 +390,7 @@ impl Migrator<'_> {
             .collect();
         migration.pending = gone.len();
         if gone.is_empty() {
-            return self.end_migration(migration_id);
+            return self.end(id);
         }
         let spec = command::lookup(b"del").expect("DEL is in the table");
         for (at, group, key, version) in gone {
@@ -382,18 +398,23 @@ impl Migrator<'_> {
             let watched = vec![Watched { database, key: &key, version }];
             let op = Op::Transaction(Transaction {
                 watched,
-                commands: vec![invocation_of(spec, (database, base::MappingEpoch::ANY), &args)],
+                commands: vec![own_invocation(
+                    spec,
+                    (database, base::MappingEpoch::ANY),
+                    Protocol::Resp2,
+                    &args,
+                )],
                 ..Transaction::default()
             });
-            let waiter = self.migration_waiter(migration_id, at);
+            let waiter = self.waiter(id, at);
             self.raft.write(&mut Io::new(self.env, self.connections), group, waiter, &op);
         }
     }
 
-    fn end_migration(&mut self, migration_id: u64) {
-        let Some(migration) = self.migrations.active.remove(&migration_id) else { return };
-        let args: Vec<&[u8]> = migration.args.iter().map(|arg| &arg[..]).collect();
-        self.slow_log.record_slow_reply(
+    fn end(&mut self, id: u64) {
+        let Some(migration) = self.migrations.active.remove(&id) else { return };
+        let args = args_of(&migration.args);
+        self.slow_log.record_reply(
             self.connections,
             self.env,
             migration.ticket,
@@ -405,29 +426,9 @@ impl Migrator<'_> {
         self.connections.reply(migration.ticket, &reply);
     }
 
-    fn migration_waiter(&self, migration_id: u64, at: u32) -> Waiter {
-        let since = self
-            .migrations
-            .active
-            .get(&migration_id)
-            .map_or(self.env.now(), |migration| migration.ticket.since());
-        Waiter::Migrate { id: migration_id, at, since }
-    }
-}
-
-fn invocation_of<'a>(
-    spec: &'static Spec,
-    (database, epoch): (DatabaseId, MappingEpoch),
-    args: &'a [Vec<u8>],
-) -> Invocation<'a> {
-    let args: Args<'a> = args.iter().map(|arg| &arg[..]).collect();
-    Invocation {
-        spec,
-        database,
-        target: None,
-        epoch,
-        protocol: Protocol::Resp2,
-        dialect: command::Dialect::Redis7,
-        args,
+    fn waiter(&self, id: u64, at: u32) -> Waiter {
+        let since =
+            self.migrations.active.get(&id).map_or(self.env.now(), |migration| migration.ticket.since());
+        Waiter::Migrate { id, at, since }
     }
 }

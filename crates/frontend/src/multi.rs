@@ -12,7 +12,6 @@
 //! have committed, one after the other. `order` refuses a transaction if this reordering would change its
 //! result.
 
-use crate::connection::Client;
 use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
 use crate::databases::database_index_of;
 use crate::frontend::Frontend;
@@ -25,7 +24,6 @@ use command::{Scope, Spec, id};
 use coordinator::split::Merge;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket};
-use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
@@ -154,6 +152,11 @@ impl MultiState {
     /// The number of queued commands, for CLIENT LIST; `None` outside MULTI.
     pub(crate) fn len(&self) -> Option<usize> {
         self.commands.as_ref().map(|queued| queued.commands.len())
+    }
+
+    /// Whether a queued SELECT names an available database.
+    pub(crate) fn selects_available(&self) -> bool {
+        self.commands.as_ref().is_some_and(|queued| queued.selects_available)
     }
 
     /// The number of watched keys.
@@ -329,10 +332,4 @@ impl Frontend<'_> {
         queued.commands.push((spec, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
         self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
     }
-}
-
-/// Whether a client has selected an available database, or its open transaction will.
-pub(crate) fn uses_available_database(raft: &MultiRaft, client: &Client) -> bool {
-    client.transaction.commands.as_ref().is_some_and(|queued| queued.selects_available)
-        || raft.database(client.database()).is_some_and(is_available)
 }

@@ -56,29 +56,27 @@ impl Placer<'_> {
         overcommits: bool,
     ) -> CommandResult {
         let command = self.prepare_placement(&change, overcommits)?;
-        if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+        if let Some(ticket) = self.changer().begin(connection, args) {
             self.placement_changes.proposed.push((ticket, change));
-            self.changer().change_catalog_for(ticket, &command, None);
+            self.changer().propose_for(ticket, &command, None);
         }
         Ok(())
     }
 
     /// Checks the overtaken changes again, once this node knows the newer placement.
-    pub(crate) fn poll_placement_changes(&mut self) {
+    pub(crate) fn poll_overtaken(&mut self) {
         for (ticket, change, as_of) in std::mem::take(&mut self.placement_changes.overtaken) {
             if self.env.now().since(ticket.since()) >= self.env.config().request_timeout {
-                self.changer().reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
+                self.changer().finish(ticket, &RequestError::Interrupted.to_resp());
             } else if self.raft.view_as_of() < as_of {
                 self.placement_changes.overtaken.push((ticket, change, as_of));
             } else {
                 match self.prepare_placement(&change, false) {
                     Ok(command) => {
                         self.placement_changes.proposed.push((ticket, change));
-                        self.changer().change_catalog_for(ticket, &command, None);
+                        self.changer().propose_for(ticket, &command, None);
                     }
-                    Err(error) => {
-                        self.changer().reply_to_catalog_change(ticket, format!("-{error}\r\n").as_bytes())
-                    }
+                    Err(error) => self.changer().finish(ticket, format!("-{error}\r\n").as_bytes()),
                 }
             }
         }
@@ -140,12 +138,8 @@ impl Placer<'_> {
             return Ok(CatalogCommand::AtEpoch { epoch: catalog.epoch(), commands: first });
         }
         first.iter().for_each(|command| {
-            self.raft.write(
-                &mut Io::new(self.env, self.connections),
-                GroupId::META,
-                Waiter::None,
-                &Op::Catalog(&command.to_bytes()),
-            )
+            let io = &mut Io::new(self.env, self.connections);
+            self.raft.write(io, GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes()))
         });
         Ok(change.clone())
     }

@@ -18,13 +18,17 @@ mod delivery;
 mod keyspace_events;
 mod missed;
 mod relay;
+mod requests;
 mod stream;
 mod subscriptions;
 
 pub(crate) use delivery::is_message;
 pub(crate) use relay::Streams;
+pub(crate) use requests::{introspection_request, message_of, subscription_action};
 pub(crate) use subscriptions::Subscriptions;
 
+/// The channel on which a RESP2 client receives redirected invalidations.
+pub(crate) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
 /// The commands allowed to a subscribed RESP2 client, which can't tell replies from messages.
 const ALLOWED_WHILE_SUBSCRIBED: &[CommandId] = &[
     id::SUBSCRIBE,

@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) mod dump;
 mod effects;
 pub(crate) mod map_reduce;
 mod questions;
@@ -132,9 +133,8 @@ impl ScriptLoader<'_> {
             base::mark!("script_load_has_no_room");
             return self.connections.reply_error(connection, NO_ROOM);
         }
-        let ticket = self.connections.ticket(connection, None);
         // The client's later commands depend on the loaded source.
-        self.connections.suspend(connection);
+        let ticket = self.connections.suspend_for_reply(connection);
         self.script_loads.last_id += 1;
         let task = ScriptTask { work: work(self.script_loads.last_id), killed: Arc::default() };
         let load = PendingLoad { ticket, purpose, since: self.env.now(), killed: task.kill_flag() };
@@ -160,7 +160,7 @@ impl ScriptLoader<'_> {
             Some(Ok(sha)) => {
                 let mut reply = Vec::new();
                 resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&sha.to_string());
-                self.changer().change_catalog_for(
+                self.changer().propose_for(
                     load.ticket,
                     &CatalogCommand::LoadScript { text },
                     Some(reply.into()),
@@ -197,7 +197,7 @@ impl ScriptLoader<'_> {
                     }
                     Purpose::Script => return,
                 };
-                self.changer().change_catalog_for(load.ticket, &command, reply);
+                self.changer().propose_for(load.ticket, &command, reply);
             }
             Some(Err(error)) => {
                 self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())

@@ -30,6 +30,7 @@
 
 use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
+use crate::databases::own_invocation;
 use crate::frontend::Frontend;
 use crate::indexes::{Rejection, UNKNOWN_INDEX_TO_DROP, index_name, index_table, searchable_database};
 use base::{DatabaseId, DatabaseIndex, MappingEpoch};
@@ -37,7 +38,7 @@ use bytes::Bytes;
 use catalog::Feature;
 use catalog::state::indexes::unknown_index;
 use command::spec::Group;
-use command::{Dialect, Flags, Scope, Spec, id};
+use command::{Flags, Scope, Spec, id};
 use env::Env;
 use env::request::ConnectionId;
 use resp::Protocol;
@@ -93,16 +94,8 @@ impl Prepared {
 
     /// A command that the gateway generates itself, in the index's database.
     fn invocation<'a>(&self, id: command::CommandId, args: &'a [impl AsRef<[u8]>]) -> Invocation<'a> {
-        let (spec, database) = (command::by_id(id).expect("it is in the table"), self.database());
-        Invocation {
-            spec,
-            database,
-            target: None,
-            epoch: self.epoch,
-            protocol: Protocol::Resp2,
-            dialect: Dialect::Redis7,
-            args: args_of(args),
-        }
+        let spec = command::by_id(id).expect("it is in the table");
+        own_invocation(spec, (self.database(), self.epoch), Protocol::Resp2, args)
     }
 }
 

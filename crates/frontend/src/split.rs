@@ -50,7 +50,7 @@ pub struct SplitHolder<'a> {
 
 impl SplitHolder<'_> {
     /// Whether the commands from before the hold are answered.
-    pub fn is_drained_for_split(&mut self) -> bool {
+    pub fn is_drained(&mut self) -> bool {
         let is_pending = |&(id, sequence): &(ClientId, u64)| {
             let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
             // Don't wait for a database drop. The drop completes only after the split, so both would wait.
@@ -62,7 +62,7 @@ impl SplitHolder<'_> {
     }
 
     /// Lets the held commands go on.
-    pub fn release_split_hold(&mut self) {
+    pub fn release(&mut self) {
         let held = std::mem::take(&mut *self.split_hold).held;
         self.connections.resume_held(held.into_keys());
     }
@@ -73,7 +73,7 @@ impl SplitHolder<'_> {
             self.env.now() >= until || self.raft.view().shards.contains(&split.child)
         };
         if self.split_hold.split.is_none_or(is_over) {
-            self.release_split_hold();
+            self.release();
         }
         // Each new attempt to split renews the hold, which must not keep a command beyond its timeout.
         let late = self.split_hold.held.extract_if(.., |_, until| self.env.now() >= *until);
@@ -83,12 +83,7 @@ impl SplitHolder<'_> {
 
     /// True if a command must wait for the split. The command is then parsed again.
     #[cold]
-    pub(crate) fn must_wait_for_split(
-        &mut self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> bool {
+    pub(crate) fn must_wait(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let (Some((split, _)), Some(client)) = (self.split_hold.split, self.connections.at(connection))
         else {
             return false;
@@ -137,7 +132,7 @@ impl Frontend<'_> {
 
     /// Adopts a new slot map: regroups the blocked commands, and ends the hold if its split is finished.
     pub fn handle_new_shards(&mut self) {
-        self.blocking().regroup_blocked();
+        self.blocking().regroup();
         self.split_holder().tick();
     }
 }

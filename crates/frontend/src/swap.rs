@@ -138,10 +138,10 @@ impl Swapper<'_> {
     /// Runs a SWAPDB that no transaction has prepared.
     pub(crate) fn swap_databases(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let Some(pair) = parse_swap(self.raft, args)? else { return self.reply(connection).ok() };
-        let Some(ticket) = self.changer().await_catalog_change(connection, args) else { return Ok(()) };
+        let Some(ticket) = self.changer().begin(connection, args) else { return Ok(()) };
         if self.swaps.has_swap(ticket.client()) {
             // A database of this SWAPDB appeared during its transaction, whose prepared swap is still open.
-            self.changer().reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
+            self.changer().finish(ticket, &RequestError::Interrupted.to_resp());
             return Ok(());
         }
         let swap = Swap { request: Some((ticket, 1)), ..Swap::new(Kind::Alone, vec![pair], ticket.since()) };
@@ -151,10 +151,10 @@ impl Swapper<'_> {
     }
 
     /// Handles the reply of the catalog or a shard.
-    pub fn handle_swap_reply(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
+    pub fn handle_reply(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
         let mut all = self.swaps.by_client.iter_mut();
         let Some((&client, swap)) = all.find(|(_, swap)| swap.id == id) else {
-            return self.handle_swap_settlement(id, reply);
+            return self.handle_settlement(id, reply);
         };
         let outcome = reply.clone().ok().filter(|_| group.is_meta()).and_then(|it| outcome_of(it).ok());
         let is_decided = swap.is_decided();
@@ -231,7 +231,7 @@ impl Swapper<'_> {
                 let fence = fencing.fence;
                 if self.fence_groups(swap)? {
                     if swap.kind == Kind::Bound {
-                        self.propose_swap_step(swap, Stage::Binding(fence), SwapStep::Bind(fence));
+                        self.propose_step(swap, Stage::Binding(fence), SwapStep::Bind(fence));
                         return Ok(());
                     }
                     swap.stage = Stage::Fenced(fence, now + abandoned::renewal_interval(self.env));
@@ -240,11 +240,11 @@ impl Swapper<'_> {
                 }
             }
             &mut Stage::Fenced(fence, _) if let Some((_, count)) = swap.request => {
-                self.propose_swap_step(swap, Stage::Committing(fence), SwapStep::Commit(fence, count as u32));
+                self.propose_step(swap, Stage::Committing(fence), SwapStep::Commit(fence, count as u32));
             }
             Stage::Fenced(fence, renewal) if now >= *renewal => {
                 *renewal = now + abandoned::renewal_interval(self.env);
-                self.write_swap_step(Waiter::None, SwapStep::Renew(*fence));
+                self.write_step(Waiter::None, SwapStep::Renew(*fence));
             }
             _ => {}
         }
@@ -263,7 +263,7 @@ impl Swapper<'_> {
             return Err(RequestError::NoQuorum(*shard));
         }
         let step = SwapStep::Open(self.env.me(), swap.pairs.clone());
-        self.propose_swap_step(swap, Stage::Opening, step);
+        self.propose_step(swap, Stage::Opening, step);
         Ok(())
     }
 
@@ -285,29 +285,21 @@ impl Swapper<'_> {
             shards.chain((!local.is_empty()).then_some((view.local_group, &local))).collect();
         let waiter = Waiter::Swap { id: swap.id, since: swap.since };
         for (group, databases) in groups.iter().filter(|(group, _)| fencing.asked.insert(*group)) {
-            self.raft.write(
-                &mut Io::new(self.env, self.connections),
-                *group,
-                waiter,
-                &Op::FenceMapping(fencing.fence, databases.to_vec()),
-            );
+            let io = &mut Io::new(self.env, self.connections);
+            self.raft.write(io, *group, waiter, &Op::FenceMapping(fencing.fence, databases.to_vec()));
         }
         let mut awaited = groups.iter().map(|(group, _)| group).chain(&fencing.last_child);
         Ok(awaited.all(|group| fencing.fenced.contains(group)))
     }
 
-    fn propose_swap_step(&mut self, swap: &mut Swap, stage: Stage, step: SwapStep) {
+    fn propose_step(&mut self, swap: &mut Swap, stage: Stage, step: SwapStep) {
         (swap.id, swap.stage) = (self.operation_ids.allocate(), stage);
-        self.write_swap_step(Waiter::Swap { id: swap.id, since: swap.since }, step);
+        self.write_step(Waiter::Swap { id: swap.id, since: swap.since }, step);
     }
 
-    fn write_swap_step(&mut self, waiter: Waiter, step: SwapStep) {
-        self.raft.write(
-            &mut Io::new(self.env, self.connections),
-            GroupId::META,
-            waiter,
-            &Op::Catalog(&CatalogCommand::Swap(step).to_bytes()),
-        );
+    fn write_step(&mut self, waiter: Waiter, step: SwapStep) {
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.write(io, GroupId::META, waiter, &Op::Catalog(&CatalogCommand::Swap(step).to_bytes()));
     }
 
     /// Replies to the SWAPDB whose pairs the catalog has exchanged by `as_of`.
@@ -336,7 +328,7 @@ impl Swapper<'_> {
         if let Some((ticket, _)) = swap.request.take_if(|_| swap.pairs.iter().all(is_fenced)) {
             base::mark!("swap_left_to_others");
             swap.committed = swap.pairs.len();
-            self.changer().reply_to_catalog_change(ticket, b"+OK\r\n");
+            self.changer().finish(ticket, b"+OK\r\n");
         }
         self.fail_swap(client, RequestError::Unknown);
     }
@@ -349,7 +341,7 @@ impl Swapper<'_> {
             self.swaps.by_client.remove(&client);
         }
         match request {
-            Some((ticket, _)) => self.changer().reply_to_catalog_change(ticket, &reply),
+            Some((ticket, _)) => self.changer().finish(ticket, &reply),
             None => self.connections.resume_held([client]),
         }
     }

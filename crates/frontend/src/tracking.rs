@@ -22,9 +22,6 @@ use std::ops::Bound;
 
 mod invalidate;
 
-/// The channel on which a RESP2 client receives redirected invalidations.
-pub(crate) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
-
 /// One client's tracking options and state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tracker {

@@ -52,17 +52,15 @@ impl Node {
                 self.connections.reply(ticket, &reply);
             }
             Waiter::Scatter { id, group: part, .. } => {
-                self.frontend().scatterer().handle_scatter_part(id, part, reply)
+                self.frontend().scatterer().handle_part(id, part, reply)
             }
             Waiter::Search { id, group: part, .. } => self.frontend().handle_search_part(id, part, reply),
-            Waiter::Swap { id, .. } => self.frontend().swapper().handle_swap_reply(id, group, reply),
+            Waiter::Swap { id, .. } => self.frontend().swapper().handle_reply(id, group, reply),
             Waiter::Join(ticket) => self.handle_join_result(ticket, reply.ok()),
             Waiter::Catalog(ticket) => self.frontend().handle_catalog_result(ticket, reply),
             Waiter::Blocked { id, .. } => self.frontend().blocking().handle_attempt_result(id, reply),
             Waiter::Requeue(id) => self.frontend().blocking().handle_requeue_reply(id, reply),
-            Waiter::Migrate { id, at, .. } => {
-                self.frontend().migrator().handle_migration_reply(id, at, reply)
-            }
+            Waiter::Migrate { id, at, .. } => self.frontend().migrator().handle_reply(id, at, reply),
             Waiter::Watch(ticket) => self.frontend().handle_watch_versions(ticket, group, reply),
             Waiter::Exec(ticket) => self.frontend().handle_exec_single_shard(ticket, group, reply),
             Waiter::Commit { id, .. } => {
@@ -71,7 +69,7 @@ impl Node {
             Waiter::Page { id, .. } => {
                 self.coordinator.handle_page_read(&mut self.env, &self.raft, id, reply)
             }
-            Waiter::CatalogSync(client) => self.frontend().barrier().handle_catalog_index(client, reply),
+            Waiter::CatalogSync(client) => self.frontend().barrier().handle_index(client, reply),
             Waiter::Fence { database, number } => self.handle_fence_result(group, (database, number), reply),
             Waiter::Fetch { txn, round, part, .. } => {
                 self.coordinator.handle_occ_reply(io, &mut self.raft, QuestionId { txn, round, part }, reply)

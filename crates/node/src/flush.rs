@@ -96,9 +96,9 @@ impl Node {
         self.tick_database_drops();
         self.frontend().refresh_users();
         self.connections.refresh_outage_policy(&self.raft);
-        self.frontend().swapper().refresh_swap_hold();
+        self.frontend().swapper().refresh_hold();
         if change.databases_changed {
-            self.frontend().blocking().rebind_blocked_databases();
+            self.frontend().blocking().rebind_databases();
         }
         if !change.new_shards.is_empty() {
             self.frontend().handle_new_shards();

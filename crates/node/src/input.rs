@@ -27,9 +27,7 @@ impl Node {
             Input::LongOperationDone(operation) => self
                 .raft
                 .handle_long_operation(&mut Io::new(&mut self.env, &mut self.connections), *operation),
-            Input::Migrated { id, outcome } => {
-                self.frontend().migrator().handle_migration_transfer(id, outcome)
-            }
+            Input::Migrated { id, outcome } => self.frontend().migrator().handle_transfer(id, outcome),
 
             Input::Peer { from, bytes } => {
                 if let Some(frame) = self.env.delay_inbound(from, bytes) {

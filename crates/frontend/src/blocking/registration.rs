@@ -30,7 +30,7 @@ pub(super) struct GroupWaits {
 
 impl Blocking<'_> {
     /// Registers a command at the leaders of its keys, unless it is registered.
-    pub(super) fn register_blocked(&mut self, id: u64) {
+    pub(super) fn register(&mut self, id: u64) {
         self.blocked.busy.remove(&id);
         let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if std::mem::replace(&mut command.registered, true) {
@@ -53,7 +53,7 @@ impl Blocking<'_> {
     }
 
     /// Removes a command from the wait queues of its keys' leaders.
-    pub(super) fn deregister_blocked(&mut self, id: u64) {
+    pub(super) fn deregister(&mut self, id: u64) {
         let token = WaitToken { session: self.env.session(), id };
         let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         if !std::mem::take(&mut command.registered) {
@@ -71,7 +71,7 @@ impl Blocking<'_> {
 
     /// Registers commands with the new shard if a split has moved their keys. The commands keep their age,
     /// and so their order.
-    pub(crate) fn regroup_blocked(&mut self) {
+    pub(crate) fn regroup(&mut self) {
         let view = self.raft.view();
         let regrouped = |(id, command): (&u64, &BlockedCommand)| {
             let args = args_of(&command.args);
@@ -89,12 +89,12 @@ impl Blocking<'_> {
         let waiting = self.blocked.commands.iter().filter(|(_, command)| !command.abandoned);
         for (id, groups, cross_shard) in waiting.filter_map(regrouped).collect::<Vec<_>>() {
             base::mark!("blocked_command_regrouped");
-            self.deregister_blocked(id);
+            self.deregister(id);
             let Some(command) = self.blocked.commands.get_mut(&id) else { continue };
             (command.groups, command.cross_shard) = (groups, cross_shard);
             // The leader wakes the command if data has arrived meanwhile.
             if command.waited && command.attempt_since.is_none() {
-                self.register_blocked(id);
+                self.register(id);
             }
         }
     }

@@ -53,15 +53,15 @@ impl Blocking<'_> {
             if command.attempt_since.is_some() {
                 self.tick_attempt(id, limit);
             } else if command.has_timed_out(now, limit) {
-                self.time_out_blocked(id);
+                self.time_out(id);
             } else if command.has_yielded && command.is_overdue(now) && !command.cross_shard {
                 // The pop keeps its place until it is woken, or the consumers ahead have taken everything.
                 base::mark!("queued_pop_probes_at_timeout");
-                self.probe_blocked(id);
+                self.probe(id);
             } else if command.waited {
-                self.register_blocked(id);
+                self.register(id);
             } else {
-                self.attempt_blocked(id, false);
+                self.attempt(id, false);
             }
         }
         self.retry_periodic(now);
@@ -76,12 +76,12 @@ impl Blocking<'_> {
                 blocked.commands.get(id).filter(|it| it.waited && it.attempt_since.is_none()).map(|_| *id),
             );
         }
-        due.into_iter().for_each(|id| self.attempt_blocked(id, true));
+        due.into_iter().for_each(|id| self.attempt(id, true));
     }
 
     /// Ends a client's blocked command, if it has one, with the error of an outage. A pop in flight is
     /// abandoned instead.
-    pub(crate) fn refuse_blocked_client(&mut self, client: ClientId, error: Bytes) {
+    pub(crate) fn refuse_client(&mut self, client: ClientId, error: Bytes) {
         if let Some(id) = self.blocked.by_client.get(&client).copied() {
             self.finish_after_attempt(id, error);
             self.tick_attempt(id, Duration::ZERO);
@@ -101,43 +101,25 @@ impl Blocking<'_> {
             command.attempt_id,
             command.attempt_since.is_some_and(|since| now.since(since) >= attempt_timeout),
         );
-        if is_late
+        let lacks_quorum = is_late
             && command.spec.is_write()
             && self
                 .blocked
                 .attempt_groups(self.raft, id)
                 .into_iter()
-                .any(|group| self.raft.lacks_majority(self.env, group))
-        {
-            match attempt_id {
-                Some(attempt_id)
-                    if !self.coordinator.detach_occ_commit(
-                        &mut Io::new(self.env, self.connections),
-                        self.raft,
-                        attempt_id,
-                    ) =>
-                {
-                    self.coordinator.withdraw_occ_attempt(
-                        &mut Io::new(self.env, self.connections),
-                        self.raft,
-                        attempt_id,
-                    )
-                }
-                _ => self.abandon_attempt(id),
-            }
-        } else if let Some(attempt_id) = attempt_id.filter(|_| is_unwanted) {
-            self.coordinator.withdraw_occ_attempt(
-                &mut Io::new(self.env, self.connections),
-                self.raft,
-                attempt_id,
-            );
+                .any(|group| self.raft.lacks_majority(self.env, group));
+        let io = &mut Io::new(self.env, self.connections);
+        if lacks_quorum && attempt_id.is_none_or(|it| self.coordinator.detach_occ_commit(io, self.raft, it)) {
+            self.abandon_attempt(id);
+        } else if let Some(attempt_id) = attempt_id.filter(|_| lacks_quorum || is_unwanted) {
+            self.coordinator.withdraw_occ_attempt(io, self.raft, attempt_id);
         }
     }
 
     /// Replies `UNKNOWN`, and keeps waiting for the attempt's outcome.
     fn abandon_attempt(&mut self, id: u64) {
         base::mark!("blocking_attempt_abandoned");
-        self.reply_to_blocked(id, &RequestError::Unknown.to_resp());
+        self.reply_to_client(id, &RequestError::Unknown.to_resp());
         let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         (command.abandoned, command.final_reply) = (true, Some(Bytes::new()));
         for group in &command.groups {
@@ -146,11 +128,11 @@ impl Blocking<'_> {
     }
 
     /// Ends a command with its nil reply.
-    pub(super) fn time_out_blocked(&mut self, id: u64) {
+    pub(super) fn time_out(&mut self, id: u64) {
         let Some(nil) = self.blocked.commands.get(&id).map(BlockedCommand::timeout_reply) else {
             return;
         };
-        self.reply_to_blocked(id, &nil);
+        self.reply_to_client(id, &nil);
         if let Some(command) = self.blocked.remove(id).filter(|command| command.spec.is_write()) {
             if self.blocked.timed_out.len() == TIMED_OUT_MAX {
                 self.blocked.timed_out.pop_front();
@@ -170,7 +152,7 @@ impl Blocking<'_> {
         if let Some((next, _)) = self.blocked.commands.iter().find(|(_, command)| command.can_replace(&late))
         {
             base::mark!("late_wakeup_passed_on");
-            self.attempt_blocked(*next, true);
+            self.attempt(*next, true);
         }
     }
 }

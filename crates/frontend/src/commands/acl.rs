@@ -45,7 +45,7 @@ pub(crate) struct AclCommands<'a> {
 }
 
 impl AclCommands<'_> {
-    pub(super) fn acl_command(
+    pub(super) fn run(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
@@ -59,10 +59,7 @@ impl AclCommands<'_> {
             }
             ("users", _) => {
                 let names: Vec<Bytes> = self.users.iter().map(|user| user.name().clone()).collect();
-                self.reply(connection).with(|reply| {
-                    reply.array(names.len());
-                    names.iter().for_each(|name| reply.bulk(name));
-                });
+                self.reply(connection).strings(&names);
             }
             ("list", _) => {
                 let lines = self
@@ -70,18 +67,12 @@ impl AclCommands<'_> {
                     .iter()
                     .map(|access| [b"user ", &access.name()[..], b" ", &access.user().describe()].concat());
                 let lines: Vec<Vec<u8>> = lines.collect();
-                self.reply(connection).with(|reply| {
-                    reply.array(lines.len());
-                    lines.iter().for_each(|line| reply.bulk(line));
-                });
+                self.reply(connection).strings(&lines);
             }
             ("getuser", [name]) => self.get_user(connection, name),
             ("setuser", [name, rules @ ..]) => return self.set_user(connection, name, rules, args),
             ("deluser", names) => return self.delete_users(connection, names, args),
-            ("cat", []) => self.reply(connection).with(|reply| {
-                reply.array(NAMES.len());
-                NAMES.iter().for_each(|name| reply.text(name));
-            }),
+            ("cat", []) => self.reply(connection).strings(&NAMES),
             ("cat", [category]) => return self.list_category(connection, category),
             ("dryrun", [name, args @ ..]) => return self.dry_run(connection, name, args),
             ("genpass", []) => self.generate_password(connection, PASSWORD_BITS),
@@ -154,7 +145,7 @@ impl AclCommands<'_> {
         }
         let rules = rules::parse_all(rules).map_err(|error| format!("ERR {error}"))?;
         let command = CatalogCommand::SetUser { name: Bytes::copy_from_slice(name), rules };
-        self.changer().change_catalog(connection, args, &command);
+        self.changer().propose(connection, args, &command);
         Ok(())
     }
 
@@ -165,8 +156,9 @@ impl AclCommands<'_> {
         let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
         if base::bug!(self.env.config().bugs.deluser_replies_early) {
             let change = base::codec::Encode::to_bytes(&CatalogCommand::DeleteUsers { names });
+            let io = &mut Io::new(self.env, self.connections);
             self.raft.write(
-                &mut Io::new(self.env, self.connections),
+                io,
                 base::GroupId::META,
                 env::request::Waiter::None,
                 &shard::op::Op::Catalog(&change),
@@ -174,7 +166,7 @@ impl AclCommands<'_> {
             self.reply(connection).with(|reply| reply.count(1));
             return Ok(());
         }
-        self.changer().change_catalog(connection, args, &CatalogCommand::DeleteUsers { names });
+        self.changer().propose(connection, args, &CatalogCommand::DeleteUsers { names });
         Ok(())
     }
 
@@ -183,10 +175,7 @@ impl AclCommands<'_> {
             Category::parse(name).ok_or_else(|| format!("ERR Unknown category '{}'", lossy(name)))?;
         let all = COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
         let found: Vec<&str> = all.filter(|spec| category.has(spec)).map(|spec| spec.name).collect();
-        self.reply(connection).with(|reply| {
-            reply.array(found.len());
-            found.iter().for_each(|name| reply.text(name));
-        });
+        self.reply(connection).strings(&found);
         Ok(())
     }
 

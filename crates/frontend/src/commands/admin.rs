@@ -114,8 +114,8 @@ impl Frontend<'_> {
             if asks_catalog {
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };
                 // The node stops when it has applied the change, even if this reply is lost.
-                if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
-                    self.changer().change_catalog_for(ticket, &drain, Some(Bytes::new()));
+                if let Some(ticket) = self.changer().begin(connection, args) {
+                    self.changer().propose_for(ticket, &drain, Some(Bytes::new()));
                 }
                 return Ok(());
             }

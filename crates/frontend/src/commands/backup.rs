@@ -38,7 +38,7 @@ pub(crate) struct BackupCommands<'a> {
 
 impl BackupCommands<'_> {
     pub(super) fn backup_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let Some(client) = self.connections.at(connection).map(|client| client.id()) else { return Ok(()) };
+        let Some(client) = self.connections.id_of(connection) else { return Ok(()) };
         let failed = |why| format!("ERR the backup can't be taken: {why}");
         match &args[2..] {
             [step] if is(step, "open") => {
@@ -58,7 +58,7 @@ impl BackupCommands<'_> {
                 });
             }
             [step] if is(step, "stop") => {
-                self.changer().change_catalog(connection, args, &CatalogCommand::Backup(BackupChange::Stop))
+                self.changer().propose(connection, args, &CatalogCommand::Backup(BackupChange::Stop))
             }
             [step, url, full_every_ms, keep_ms, options @ ..]
                 if is(step, "start") && options.len() % 2 == 0 =>
@@ -114,8 +114,9 @@ impl BackupCommands<'_> {
                 let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
                 let ticket = self.connections.ticket(connection, Some(group));
                 self.connections.suspend(connection);
+                let io = &mut Io::new(self.env, self.connections);
                 self.raft.write(
-                    &mut Io::new(self.env, self.connections),
+                    io,
                     group,
                     Waiter::Client(ticket),
                     &Op::RaiseRevisions(base::Revision(floor)),
@@ -127,7 +128,7 @@ impl BackupCommands<'_> {
                     change.filter(BackupChange::is_of_restore).ok_or("ERR that is no step of a restore")?;
 
                 // The slow log mustn't show the digests of passwords.
-                self.changer().change_catalog(connection, &args[..3], &CatalogCommand::Backup(change));
+                self.changer().propose(connection, &args[..3], &CatalogCommand::Backup(change));
             }
             _ => return Err(syntax()),
         }
@@ -143,7 +144,7 @@ impl BackupCommands<'_> {
     }
 
     fn start_backup(&mut self, connection: ConnectionId, args: &[&[u8]], mut plan: BackupPlan) {
-        let Some(ticket) = self.changer().await_catalog_change(connection, args) else { return };
+        let Some(ticket) = self.changer().begin(connection, args) else { return };
         // A running backup keeps its id and its location, so there is nothing to check.
         if let Some(running) = self.raft.catalog().and_then(|catalog| catalog.backup()) {
             if asks_for(self.env, &plan.location, &running.plan.location) {
@@ -161,13 +162,13 @@ impl BackupCommands<'_> {
         match checked {
             Ok(plan) => {
                 let start = BackupChange::Start(plan, self.env.agreed_wall());
-                self.changer().change_catalog_for(ticket, &CatalogCommand::Backup(start), None);
+                self.changer().propose_for(ticket, &CatalogCommand::Backup(start), None);
             }
             Err(why) => {
                 let mut reply = Vec::new();
                 Writer::new(&mut reply, Protocol::Resp2)
                     .error(format!("ERR the backup wasn't started: {why}"));
-                self.changer().reply_to_catalog_change(ticket, &reply);
+                self.changer().finish(ticket, &reply);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The CLIENT command: describes and configures connections. LIST and KILL are in `client_list`.
 
 use super::{CommandResult, is, lossy, on_off, syntax};
-use crate::commands::connection::{check_name_length, is_printable};
+use crate::connection::hello::{check_name_length, is_printable};
 use crate::connection::ids::{local_id, public_id};
 use crate::connection::info::describe;
 use crate::connection::{ClientOption, Connections, ReplyMode};
@@ -51,7 +51,7 @@ impl Frontend<'_> {
                 let found = self.connections.iter().find(|client| client.id() == id);
                 let text = found.map_or_else(String::new, |client| describe(client, &self.inspector(), now));
                 self.connections.clear_argv_bytes(connection);
-                self.reply(connection).with(|reply| reply.verbatim(*b"txt", text.as_bytes()));
+                self.reply(connection).verbatim(&text);
             }
             ("list", _) => {
                 client.set_argv_bytes(request_bytes(args));

@@ -31,7 +31,7 @@ impl Inspector<'_> {
 
 impl Frontend<'_> {
     pub(super) fn list_clients(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let caller = self.connections.at(connection).map(|client| client.id());
+        let caller = self.connections.id_of(connection);
         let report =
             self.inspector().describe_clients(&ClientFilter::parse(args, &self.inspector())?, caller);
         self.reply_with_peers(connection, args, report, |reports, reply| {
@@ -42,7 +42,7 @@ impl Frontend<'_> {
 
     /// CLIENT KILL. Other connections close at once, and the caller's connection closes after its reply.
     pub(super) fn kill_clients(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let caller = self.connections.at(connection).map(|client| client.id());
+        let caller = self.connections.id_of(connection);
         let found = self.inspector().find_clients(&ClientFilter::parse(args, &self.inspector())?, caller);
         let merge: Merge = match args.len() {
             3 => {

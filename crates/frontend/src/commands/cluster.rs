@@ -3,7 +3,6 @@
 
 use super::CommandResult;
 use crate::connection::Client;
-use crate::databases::needs_quorum;
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
 use command::{Spec, id};
@@ -32,7 +31,7 @@ impl Frontend<'_> {
         let lacks_leader = |shard: &base::GroupId| self.raft.leader_of(self.env, *shard).is_none();
         let is_cut_off = self.raft.is_cut_off(self.env)
             && self.raft.view().shards.iter().any(lacks_leader)
-            && self.connections.at(connection).is_some_and(|client| needs_quorum(self.raft, client));
+            && self.connections.at(connection).is_some_and(|client| client.needs_quorum(self.raft));
         let command = ClusterCommand::parse(&args[1..])?;
         match command {
             // That slot map would keep cluster clients on this node. After an error, they ask another node.

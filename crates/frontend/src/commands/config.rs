@@ -9,6 +9,20 @@ use env::request::ConnectionId;
 use env::stats::Counters;
 use resp::Writer;
 
+const HELP: [&str; 11] = [
+    "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "GET <pattern> [<pattern> ...]",
+    "    Return parameters matching the glob-like patterns and their values.",
+    "SET <directive> <value> [<directive> <value> ...]",
+    "    Set the configuration directives; those of data and users on all nodes, others on this one.",
+    "RESETSTAT",
+    "    Reset the statistics reported by the INFO command.",
+    "REWRITE",
+    "    Refused: a node's own settings come from its command line and file.",
+    "HELP",
+    "    Print this help.",
+];
+
 impl Frontend<'_> {
     pub(super) fn config_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let Some(meta) = self.raft.catalog() else {
@@ -45,7 +59,7 @@ impl Frontend<'_> {
                         changes.contains(&ConfigChange::Overcommit),
                     );
                 }
-                self.changer().change_catalog(connection, args, &change);
+                self.changer().propose(connection, args, &change);
             }
             ConfigCommand::ResetStat => {
                 self.state.history.save_counters(self.connections, self.env);
@@ -58,27 +72,8 @@ impl Frontend<'_> {
                 self.connections.stats_mut().clear_calls();
                 return self.reply(connection).ok();
             }
-            ConfigCommand::Help => self.reply(connection).with(help),
+            ConfigCommand::Help => self.reply(connection).lines(&HELP),
         }
         Ok(())
     }
-}
-
-/// Writes the reply to CONFIG HELP.
-fn help(reply: &mut Writer<'_>) {
-    const LINES: [&str; 11] = [
-        "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "GET <pattern> [<pattern> ...]",
-        "    Return parameters matching the glob-like patterns and their values.",
-        "SET <directive> <value> [<directive> <value> ...]",
-        "    Set the configuration directives; those of data and users on all nodes, others on this one.",
-        "RESETSTAT",
-        "    Reset the statistics reported by the INFO command.",
-        "REWRITE",
-        "    Refused: a node's own settings come from its command line and file.",
-        "HELP",
-        "    Print this help.",
-    ];
-    reply.array(LINES.len());
-    LINES.iter().for_each(|line| reply.simple(line));
 }

@@ -1,7 +1,8 @@
 //! Connection commands: AUTH, HELLO, SELECT, PING, ECHO, RESET and QUIT.
 
-use super::{CommandResult, is, lossy, syntax};
+use super::{CommandResult, syntax};
 use crate::connection::ClientOption;
+use crate::connection::hello::{BAD_NAME, Hello, check_name_length, is_printable};
 use crate::connection::ids::public_id;
 use crate::databases::{check_database, database_index_of};
 use crate::frontend::Frontend;
@@ -11,81 +12,13 @@ use catalog::state::databases::mode_name;
 use command::{Error, Spec};
 use env::request::ConnectionId;
 use resp::Protocol;
-use resp::number::parse_integer;
 use status::format::{REDIS_VERSION, redis_mode, write_modules};
-use std::borrow::Cow;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-
-const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
-
-/// The longest client name, library name or library version (`client-name-bytes-max`).
-const NAME_BYTES_MAX: usize = 1 << 10;
 
 const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
     HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version \
     at the same time";
-
-/// True if the text is printable ASCII without spaces, and so can't break a line of CLIENT LIST.
-pub(super) fn is_printable(text: &[u8]) -> bool {
-    text.iter().all(u8::is_ascii_graphic)
-}
-
-/// Fails if a client's name, library or version is so long that CLIENT LIST could take much memory.
-pub(super) fn check_name_length(text: &[u8]) -> Result<(), String> {
-    match text.len() {
-        ..=NAME_BYTES_MAX => Ok(()),
-        _ => Err(format!(
-            "ERR a client's name, library or version may have {NAME_BYTES_MAX} bytes (client-name-bytes-max)"
-        )),
-    }
-}
-
-/// The options of HELLO.
-pub(crate) struct Hello<'a> {
-    pub(crate) protocol: Option<Protocol>,
-    /// The user name and the password of the AUTH option.
-    pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
-    name: Option<&'a [u8]>,
-}
-
-impl<'a> Hello<'a> {
-    /// Parses the arguments after the command's name.
-    pub(crate) fn parse(args: &[&'a [u8]]) -> Result<Self, Cow<'static, str>> {
-        let mut protocol = None;
-        if let Some(version) = args.first() {
-            protocol = Some(match parse_integer(version) {
-                Some(2) => Protocol::Resp2,
-                Some(3) => Protocol::Resp3,
-                Some(_) => return Err("NOPROTO unsupported protocol version".into()),
-                None => return Err("ERR Protocol version is not an integer or out of range".into()),
-            });
-        }
-        let (mut credentials, mut name) = (None, None);
-        let mut rest = args.get(1..).unwrap_or_default();
-        loop {
-            rest = match rest {
-                [] => break,
-                [option, user, password, rest @ ..] if is(option, "auth") => {
-                    credentials = Some((*user, *password));
-                    rest
-                }
-                [option, given, rest @ ..] if is(option, "setname") => {
-                    name = Some(*given);
-                    rest
-                }
-                [option, ..] => {
-                    return Err(format!("ERR Syntax error in HELLO option '{}'", lossy(option)).into());
-                }
-            };
-        }
-        if name.is_some_and(|name| !is_printable(name)) {
-            return Err(BAD_NAME.into());
-        }
-        name.map_or(Ok(()), check_name_length)?;
-        Ok(Self { protocol, credentials, name })
-    }
-}
 
 impl Frontend<'_> {
     pub(super) fn connection_command(
@@ -233,7 +166,7 @@ impl Frontend<'_> {
         let id = client.id();
         self.state.subscriptions.forget(id);
         self.invalidator().disable_tracking(id);
-        self.monitoring().end_monitoring(id);
+        self.monitoring().remove(id);
         self.reply(connection).with(|reply| reply.simple("RESET"));
     }
 

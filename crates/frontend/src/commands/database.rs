@@ -83,11 +83,7 @@ impl Frontend<'_> {
             ("set", [name, options @ ..]) => {
                 let (_, id) = find_database(self.raft, name)?;
                 let changes = options.chunks(2).map(parse_option).collect::<Result<_, _>>()?;
-                self.changer().change_catalog(
-                    connection,
-                    args,
-                    &CatalogCommand::SetDatabaseOptions { id, changes },
-                );
+                self.changer().propose(connection, args, &CatalogCommand::SetDatabaseOptions { id, changes });
                 Ok(())
             }
             ("help", _) => self.reply(connection).help("database"),
@@ -159,11 +155,11 @@ impl Frontend<'_> {
         change: CatalogCommand,
     ) -> CommandResult {
         let Some((index, id)) = replaced.filter(|(index, id)| self.raft.database(*index) == Some(*id)) else {
-            self.changer().change_catalog(connection, args, &change);
+            self.changer().propose(connection, args, &change);
             return Ok(());
         };
         if is_consistent(id) {
-            if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+            if let Some(ticket) = self.changer().begin(connection, args) {
                 self.scatterer().change_if_empty(ticket, (index, id), change);
             }
             return Ok(());
@@ -172,7 +168,7 @@ impl Frontend<'_> {
         if self.raft.read_database(local, id, |database| database.len() > 0) == Some(true) {
             return Err(not_empty_error(index).into());
         }
-        self.changer().change_catalog(connection, args, &change);
+        self.changer().propose(connection, args, &change);
         Ok(())
     }
 

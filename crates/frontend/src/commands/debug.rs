@@ -4,6 +4,7 @@ use super::CommandResult;
 use super::sihai::parse_node_id;
 use crate::frontend::Frontend;
 use base::Duration;
+use env::Env;
 use env::api::Level;
 use env::request::ConnectionId;
 use resp::number::parse_integer;
@@ -77,9 +78,13 @@ impl Frontend<'_> {
                 }
                 return self.reply(connection).ok();
             }
-            (b"drop", [node, switch]) => return self.debug_drop(connection, node, switch),
+            (b"drop", [node, switch]) => {
+                return debug_drop(self.env, node, switch).and_then(|()| self.reply(connection).ok());
+            }
             (b"drop", _) => return Err(DROP_USAGE.into()),
-            (b"delay", args) => return self.debug_delay(connection, args),
+            (b"delay", args) => {
+                return debug_delay(self.env, args).and_then(|()| self.reply(connection).ok());
+            }
             (b"journey", traced) => return self.debug_journey(connection, traced),
             (b"set-active-expire", [switch]) => {
                 let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
@@ -97,10 +102,7 @@ impl Frontend<'_> {
             (b"error", [text]) => {
                 return Err(String::from_utf8_lossy(text).replace(['\r', '\n'], " ").into());
             }
-            (b"help", []) => self.reply(connection).with(|reply| {
-                reply.array(HELP.len());
-                HELP.iter().for_each(|line| reply.simple(line));
-            }),
+            (b"help", []) => self.reply(connection).lines(&HELP),
             (name, _) => {
                 let name = String::from_utf8_lossy(name).into_owned();
                 return Err(format!(
@@ -112,40 +114,39 @@ impl Frontend<'_> {
         }
         Ok(())
     }
+}
 
-    fn debug_delay(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let millis = if let [millis] = args { parse_integer(millis) } else { None };
-        let millis = millis.filter(|it| (0..=DELAY_MS_MAX).contains(it)).ok_or_else(|| {
-            format!("ERR DEBUG DELAY takes the milliseconds to add to a round trip, from 0 to {DELAY_MS_MAX}")
-        })?;
-        let delay = Duration::from_millis(millis as u64);
-        if delay != self.env.link_delay() {
-            self.env.set_link_delay(delay);
-            self.env
-                .log(Level::Warn, format!("DEBUG DELAY: this node now adds {millis} ms to its round trips"));
-        }
-        self.reply(connection).ok()
+fn debug_delay(env: &mut Env, args: &[&[u8]]) -> CommandResult {
+    let millis = if let [millis] = args { parse_integer(millis) } else { None };
+    let millis = millis.filter(|it| (0..=DELAY_MS_MAX).contains(it)).ok_or_else(|| {
+        format!("ERR DEBUG DELAY takes the milliseconds to add to a round trip, from 0 to {DELAY_MS_MAX}")
+    })?;
+    let delay = Duration::from_millis(millis as u64);
+    if delay != env.link_delay() {
+        env.set_link_delay(delay);
+        env.log(Level::Warn, format!("DEBUG DELAY: this node now adds {millis} ms to its round trips"));
     }
+    Ok(())
+}
 
-    fn debug_drop(&mut self, connection: ConnectionId, node: &[u8], switch: &[u8]) -> CommandResult {
-        let node = parse_node_id(node)?;
-        let text = match switch {
-            b"1" if !self.env.peers().contains_key(&node) => {
+fn debug_drop(env: &mut Env, node: &[u8], switch: &[u8]) -> CommandResult {
+    let node = parse_node_id(node)?;
+    let text = match switch {
+            b"1" if !env.peers().contains_key(&node) => {
                 return Err(format!("ERR node {node} is not a peer of this node").into());
             }
-            b"1" => self.env.dropped_peers_mut().insert(node).then(|| {
+            b"1" => env.dropped_peers_mut().insert(node).then(|| {
                 format!(
                     "DEBUG DROP: this node drops all messages from node {node}, until DEBUG DROP {node} 0 or a restart"
                 )
             }),
-            b"0" => self.env.dropped_peers_mut().remove(&node).then(|| {
+            b"0" => env.dropped_peers_mut().remove(&node).then(|| {
                 format!("DEBUG DROP {node} 0: this node accepts the messages from node {node} again")
             }),
             _ => return Err(DROP_USAGE.into()),
         };
-        if let Some(text) = text {
-            self.env.log(Level::Warn, text);
-        }
-        self.reply(connection).ok()
+    if let Some(text) = text {
+        env.log(Level::Warn, text);
     }
+    Ok(())
 }

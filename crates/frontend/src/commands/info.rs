@@ -53,7 +53,7 @@ impl Frontend<'_> {
                 sentinel_info(&status, self.env.config(), &self.state.sentinel.names(self.raft), sections)
             }
         };
-        self.reply(connection).with(|reply| reply.verbatim(*b"txt", text.as_bytes()));
+        self.reply(connection).verbatim(&text);
     }
 }
 

@@ -54,11 +54,11 @@ impl Diagnostics<'_> {
                 let graph = self.spikes_of(event).map(|(name, spikes)| graph(name, spikes, now_s));
                 let graph =
                     graph.ok_or_else(|| format!("ERR No samples available for event '{}'", lossy(event)))?;
-                self.reply(connection).with(|reply| reply.verbatim(*b"txt", graph.as_bytes()));
+                self.reply(connection).verbatim(&graph);
             }
             ("doctor", _) => {
                 let advice = self.latency_advice();
-                self.reply(connection).with(|reply| reply.verbatim(*b"txt", advice.as_bytes()));
+                self.reply(connection).verbatim(&advice);
             }
             ("histogram", names) => self.histograms(connection, names),
             ("help", _) => return self.reply(connection).help("latency"),

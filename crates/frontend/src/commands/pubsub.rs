@@ -1,16 +1,14 @@
 //! Pub/sub commands: SUBSCRIBE, UNSUBSCRIBE, PUBLISH, PUBSUB and their pattern and sharded variants.
 
 use super::CommandResult;
-use crate::broadcast::message_of;
 use crate::connection::reply::Reply;
 use crate::connection::{ClientOption, Connections, ReplyMode};
 use crate::frontend::Frontend;
-use crate::pubsub::Subscriptions;
-use bytes::Bytes;
-use command::{Spec, id};
+use crate::pubsub::{Subscriptions, introspection_request, message_of, subscription_action};
+use command::Spec;
 use env::Env;
 use env::request::ConnectionId;
-use env::wire::broadcast::{BroadcastRequest, Kind};
+use env::wire::broadcast::Kind;
 use multiraft::MultiRaft;
 use resp::Protocol;
 
@@ -36,8 +34,7 @@ impl SubscribeCommands<'_> {
     }
 
     fn unsubscribe(&mut self, connection: ConnectionId, spec: &Spec, kind: Kind, names: &[&[u8]]) {
-        let Some(client) = self.connections.get(connection) else { return };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return };
         let all = if names.is_empty() { self.subscriptions.of(id, kind) } else { Vec::new() };
         let names = names.iter().copied().chain(all.iter().map(|name| &name[..]));
         let mut none = true;
@@ -135,30 +132,4 @@ impl Frontend<'_> {
             None => reply.simple("PONG"),
         });
     }
-}
-
-/// The kind of subscription that a command changes, if any, and whether it subscribes.
-pub(crate) fn subscription_action(spec: &Spec) -> Option<(Kind, bool)> {
-    Some(match spec.id {
-        id::SUBSCRIBE => (Kind::Channel, true),
-        id::UNSUBSCRIBE => (Kind::Channel, false),
-        id::PSUBSCRIBE => (Kind::Pattern, true),
-        id::PUNSUBSCRIBE => (Kind::Pattern, false),
-        id::SSUBSCRIBE => (Kind::Sharded, true),
-        id::SUNSUBSCRIBE => (Kind::Sharded, false),
-        _ => return None,
-    })
-}
-
-/// The request for a subcommand of PUBSUB, if it takes these arguments.
-pub(crate) fn introspection_request(spec: &Spec, args: &[&[u8]]) -> Option<BroadcastRequest> {
-    let mut names: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-    Some(match (spec.short_name(), args.len()) {
-        ("channels", 0 | 1) => BroadcastRequest::Names { kind: Kind::Channel, pattern: names.pop() },
-        ("shardchannels", 0 | 1) => BroadcastRequest::Names { kind: Kind::Sharded, pattern: names.pop() },
-        ("numsub", _) => BroadcastRequest::Counts { kind: Kind::Channel, names },
-        ("shardnumsub", _) => BroadcastRequest::Counts { kind: Kind::Sharded, names },
-        ("numpat", 0) => BroadcastRequest::Names { kind: Kind::Pattern, pattern: None },
-        _ => return None,
-    })
 }

@@ -26,7 +26,7 @@ impl Placer<'_> {
             _ => return Err("ERR SIHAI SPLIT takes a shard, and perhaps AT and a slot".into()),
         };
         let parent = parse_group(self.raft, args[2])?;
-        self.changer().change_catalog(connection, args, &CatalogCommand::BeginSplit { parent, at });
+        self.changer().propose(connection, args, &CatalogCommand::BeginSplit { parent, at });
         Ok(())
     }
 
@@ -61,7 +61,7 @@ impl Placer<'_> {
         {
             return Err(format!("ERR node {node} is down, so it can't lead").into());
         }
-        self.changer().change_catalog(connection, args, &CatalogCommand::PreferLeader { group, node });
+        self.changer().propose(connection, args, &CatalogCommand::PreferLeader { group, node });
         Ok(())
     }
 
@@ -72,7 +72,7 @@ impl Placer<'_> {
         }
         let group = parse_group(self.raft, args[2])?;
         self.raft.check_rebuild(self.env, group).map_err(|why| format!("ERR {why}"))?;
-        if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+        if let Some(ticket) = self.changer().begin(connection, args) {
             self.env.set_files_aside(group, ticket);
         }
         Ok(())
@@ -83,7 +83,7 @@ impl Placer<'_> {
             let me = self.env.me();
             return Err(format!("ERR the local and available databases of node {me} aren't damaged").into());
         }
-        if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
+        if let Some(ticket) = self.changer().begin(connection, args) {
             self.env.set_local_group_aside(Some(ticket));
         }
         Ok(())
@@ -93,10 +93,10 @@ impl Placer<'_> {
         let reply = Bytes::from(format!("${}\r\n{path}\r\n", path.len()));
         if group == self.raft.view().local_group {
             self.raft.give_up_local_group(self.env, path);
-            self.changer().reply_to_catalog_change(ticket, &reply);
+            self.changer().finish(ticket, &reply);
         } else {
             let replica = self.raft.give_up_replica(self.env, group, path)?;
-            self.changer().change_catalog_for(
+            self.changer().propose_for(
                 ticket,
                 &CatalogCommand::ReplaceReplica { group, replica },
                 Some(reply),

@@ -2,23 +2,16 @@
 //! source before a change is proposed.
 
 use super::{CommandResult, is, lossy};
+use crate::scripts::dump::{dump_libraries, libraries_in_dump};
 use crate::scripts::{Purpose, ScriptLoader, check_library_memory};
-use base::meter::{Account, Allowance, Meter, request_bytes_max};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::scripts::{LibraryRecord, RestorePolicy};
 use command::{Spec, glob};
 use coordinator::scripts::tasks::KillTarget;
 use env::request::ConnectionId;
-use keyspace::rdb;
 use resp::Writer;
 use script::Sha;
-
-/// The RDB opcode before a library's source in a FUNCTION DUMP payload.
-const LIBRARY: u8 = 245;
-
-/// The RDB type byte of a string.
-const STRING: u8 = 0;
 
 impl ScriptLoader<'_> {
     pub(super) fn script_command(
@@ -58,7 +51,7 @@ impl ScriptLoader<'_> {
                     [option] if is(option, "sync") || is(option, "async") => {}
                     _ => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
                 }
-                self.changer().change_catalog(connection, args, &CatalogCommand::FlushScripts);
+                self.changer().propose(connection, args, &CatalogCommand::FlushScripts);
                 Ok(())
             }
             ("kill", _) => {
@@ -107,7 +100,7 @@ impl ScriptLoader<'_> {
                 Ok(())
             }
             ("delete", [name]) => {
-                self.changer().change_catalog(
+                self.changer().propose(
                     connection,
                     args,
                     &CatalogCommand::DeleteLibrary { name: lossy(name).into_owned() },
@@ -121,21 +114,14 @@ impl ScriptLoader<'_> {
                     [_] => return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
                     _ => return Err(wrong_arity("flush")),
                 }
-                self.changer().change_catalog(connection, args, &CatalogCommand::FlushLibraries);
+                self.changer().propose(connection, args, &CatalogCommand::FlushLibraries);
                 Ok(())
             }
             ("list", options) => self.list_libraries(connection, options),
             ("stats", _) => self.function_stats(connection),
             ("dump", _) => {
                 let Some(meta) = self.raft.catalog() else { return Err(no_catalog()) };
-                let mut all = Vec::new();
-                for library in meta.scripts().libraries() {
-                    all.push(LIBRARY);
-                    let dump = rdb::dump_string(&library.code);
-                    // Strip the type byte and the string dump's own footer.
-                    all.extend_from_slice(&dump[1..dump.len() - rdb::DUMP_FOOTER_BYTES]);
-                }
-                let dump = rdb::seal(all);
+                let dump = dump_libraries(meta.scripts().libraries());
                 self.reply(connection).with(|reply| reply.bulk(&dump));
                 Ok(())
             }
@@ -263,28 +249,4 @@ fn describe(library: &LibraryRecord, with_code: bool, reply: &mut Writer<'_>) {
         reply.text("library_code");
         reply.bulk(&library.code);
     }
-}
-
-/// Extracts the libraries' sources from a FUNCTION DUMP payload. The payload may be compressed. The
-/// decompressed sources must fit the size limit of one request under `allowance`.
-pub(crate) fn libraries_in_dump(
-    payload: &[u8],
-    allowance: Option<Allowance>,
-) -> Result<Vec<Bytes>, std::borrow::Cow<'static, str>> {
-    let (_, mut rest) = rdb::unseal(payload).map_err(|_| "ERR DUMP payload version or checksum are wrong")?;
-    let account = allowance.map(|it| Account::new(Allowance { growth_bytes: request_bytes_max(it), ..it }));
-    let mut texts = Vec::new();
-    while let [kind, after @ ..] = rest {
-        if *kind != LIBRARY {
-            return Err("ERR given type is not a function".into());
-        }
-        rest = after;
-        rdb::charge_first_string(rest, Meter::of(&account))
-            .map_err(|it| command::Error::Overdraft(it).to_string())?;
-        match rdb::read_value(STRING, &mut rest) {
-            Ok(rdb::Value::String(text)) => texts.push(text.into()),
-            _ => return Err("ERR failed loading the given functions payload".into()),
-        }
-    }
-    Ok(texts)
 }

@@ -32,7 +32,7 @@ impl Frontend<'_> {
             ("lolwut", _) => {
                 let drawing = command::lolwut::draw(args, REDIS_VERSION, env!("CARGO_PKG_VERSION"))
                     .map_err(|error| error.text().into_owned())?;
-                self.reply(connection).with(|reply| reply.verbatim(*b"txt", drawing.as_bytes()));
+                self.reply(connection).verbatim(&drawing);
                 Ok(())
             }
             ("swapdb", _) => self.swapper().swap_databases(connection, args),
@@ -72,7 +72,7 @@ impl Frontend<'_> {
             "stats" => self.memory_stats(connection),
             "doctor" => {
                 let advice = memory_advice(self.env);
-                self.reply(connection).with(|reply| reply.verbatim(*b"txt", advice.as_bytes()));
+                self.reply(connection).verbatim(&advice);
             }
             "malloc-stats" => {
                 self.reply(connection)

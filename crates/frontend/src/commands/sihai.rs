@@ -62,8 +62,8 @@ impl Frontend<'_> {
         let request = (last + 1).max(self.env.agreed_wall().0);
         let change =
             CatalogCommand::Set { key: setting::COMPARISON_REQUEST.into(), value: request.to_string() };
-        if let Some(ticket) = self.changer().await_catalog_change(connection, args) {
-            self.changer().change_catalog_for(ticket, &change, Some(format!(":{request}\r\n").into()));
+        if let Some(ticket) = self.changer().begin(connection, args) {
+            self.changer().propose_for(ticket, &change, Some(format!(":{request}\r\n").into()));
         }
         Ok(())
     }

@@ -112,8 +112,7 @@ impl Invalidator<'_> {
         switch: &[u8],
         args: &[&[u8]],
     ) -> CommandResult {
-        let Some(client) = self.connections.get(connection) else { return Ok(()) };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return Ok(()) };
         let mut options = TrackingOptions::parse(args)?;
         // An id that doesn't belong to this node becomes 0, which no connection has.
         options.tracker.redirect =
@@ -143,8 +142,7 @@ impl Invalidator<'_> {
 
     /// CLIENT CACHING, which applies to the next command.
     pub(super) fn set_caching(&mut self, connection: ConnectionId, choice: &[u8]) -> CommandResult {
-        let Some(client) = self.connections.get(connection) else { return Ok(()) };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return Ok(()) };
         let tracker = self.tracking.of_mut(id).ok_or(CACHING_NOT_ENABLED)?;
         match choice {
             _ if is(choice, "yes") && !tracker.opt_in => return Err(NOT_OPT_IN.into()),
@@ -157,8 +155,7 @@ impl Invalidator<'_> {
 
     /// CLIENT TRACKINGINFO.
     pub(super) fn tracking_info(&mut self, connection: ConnectionId) {
-        let Some(client) = self.connections.get(connection) else { return };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return };
         let redirection = self.tracking.redirection(self.env, self.raft, id);
         let tracker = self.tracking.of(id);
         let off = tracker.is_none();

@@ -335,7 +335,7 @@ impl Frontend<'_> {
         self.connections.close(id);
         self.state.subscriptions.forget(id);
         self.invalidator().disable_tracking(id);
-        self.monitoring().end_monitoring(id);
+        self.monitoring().remove(id);
         self.state.pause.forget(id);
         self.swapper().release_swap(id);
         self.state.catalog_syncs.forget(id);

@@ -5,7 +5,6 @@
 //! unanswered commands therefore executes none twice. Under `disconnect`, a command may be executed twice.
 
 use super::{Client, Connections, QueuedReply, ReplyMode};
-use crate::databases::needs_quorum;
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
@@ -120,7 +119,7 @@ impl Connections {
             OnNoQuorum::Disconnect => true,
             OnNoQuorum::Error => false,
         };
-        reconnects && needs_quorum(raft, client)
+        reconnects && client.needs_quorum(raft)
     }
 }
 
@@ -175,6 +174,6 @@ impl Frontend<'_> {
         for (ticket, reply) in replies {
             self.connections.reply(ticket, &reply);
         }
-        self.blocking().refuse_blocked_client(id, no_quorum.to_resp());
+        self.blocking().refuse_client(id, no_quorum.to_resp());
     }
 }

@@ -3,7 +3,6 @@
 //! many large requests or queued transactions arrive at once, some are discarded in the same way.
 
 use super::{Admitter, Client, Connections};
-use crate::multi::uses_available_database;
 use base::meter::{Overdraft, request_bytes_max};
 use env::Env;
 use env::request::ConnectionId;
@@ -44,7 +43,7 @@ impl Connections {
         if bytes + arguments * MERGED_ARGUMENT_BYTES <= SMALL_BYTES_MAX {
             return Ok(());
         }
-        let has_delta = self.at(connection).is_some_and(|it| uses_available_database(raft, it));
+        let has_delta = self.at(connection).is_some_and(|it| it.uses_available_database(raft));
         let (argument_bytes, parts) = match has_delta {
             true => (MERGED_ARGUMENT_BYTES, env.available_write_parts()),
             false => (ARGUMENT_BYTES, 1),

@@ -22,6 +22,12 @@ impl Connections {
         self.reply_now(connection, |out| write(&mut Writer::new(out, protocol)));
     }
 
+    /// Replies with an error, and makes the EXEC of the client's open transaction abort.
+    pub(crate) fn reject(&mut self, connection: ConnectionId, error: impl std::fmt::Display) {
+        self.get(connection).into_iter().for_each(|client| client.transaction.abort());
+        self.reply_error(connection, error);
+    }
+
     /// Replies with an error.
     pub(crate) fn reply_error(&mut self, connection: ConnectionId, error: impl std::fmt::Display) {
         self.reply_now(connection, |out| Writer::new(out, resp::Protocol::Resp2).error(error));
@@ -36,10 +42,7 @@ impl Connections {
         error: impl std::fmt::Display,
     ) {
         env.counters_mut().commands += 1;
-        if let Some(client) = self.get(connection) {
-            client.transaction.abort();
-        }
-        self.reply_error(connection, error);
+        self.reject(connection, error);
         self.skip_command_stats(connection);
         if let Some(spec) = args.first().and_then(|name| command::lookup(name)) {
             self.stats_mut().record_rejected(spec);
@@ -92,6 +95,27 @@ impl Reply<'_> {
                 self.raft.record_result(out.len() - start);
             }
         });
+    }
+
+    /// Replies with an array of strings.
+    pub(crate) fn strings(self, strings: &[impl AsRef<[u8]>]) {
+        self.with(|reply| {
+            reply.array(strings.len());
+            strings.iter().for_each(|string| reply.bulk(string.as_ref()));
+        });
+    }
+
+    /// Replies with an array of lines for people to read.
+    pub(crate) fn lines(self, lines: &[impl AsRef<str>]) {
+        self.with(|reply| {
+            reply.array(lines.len());
+            lines.iter().for_each(|line| reply.simple(line.as_ref()));
+        });
+    }
+
+    /// Replies with a text for people to read.
+    pub(crate) fn verbatim(self, text: &str) {
+        self.with(|reply| reply.verbatim(*b"txt", text.as_bytes()));
     }
 
     /// Replies with a simple string.

@@ -63,8 +63,7 @@ impl Admitter<'_> {
             return false;
         }
         base::mark!("retaining_command_refused");
-        self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
-        self.connections.reply_error(connection, NO_ROOM);
+        self.connections.reject(connection, NO_ROOM);
         true
     }
 }

@@ -22,9 +22,7 @@ impl Frontend<'_> {
             Event::Committed(committed) => {
                 committed.for_each(|owner, replies| self.reply_to_commit(owner, replies))
             }
-            Event::ShardsRead { scatter_id, result } => {
-                self.scatterer().handle_scatter_parts(scatter_id, result)
-            }
+            Event::ShardsRead { scatter_id, result } => self.scatterer().handle_parts(scatter_id, result),
             Event::SearchCut { search_id, result } => self.handle_search_cut(search_id, result),
             Event::Frozen { export_id, result: Ok(ticket) } => {
                 self.exporter().handle_barrier_held(export_id, ticket)
@@ -36,7 +34,7 @@ impl Frontend<'_> {
                 if let (OccOwner::Client(ticket), Some(request)) = (owner, request)
                     && is_slow(self.env, self.env.now().since(since))
                 {
-                    self.state.slow_log.record_slow_reply(
+                    self.state.slow_log.record_reply(
                         self.connections,
                         self.env,
                         ticket,

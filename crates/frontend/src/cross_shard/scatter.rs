@@ -8,7 +8,7 @@
 use crate::catalog_change::{CatalogChanger, CatalogChanges, not_empty_error};
 use crate::connection::Connections;
 use crate::connection::reply::{CommandResult, Reply};
-use crate::databases::needs_quorum;
+use crate::databases::own_invocation;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::flushes::{Flusher, Flushes};
 use crate::indexes::may_have_indexes;
@@ -23,7 +23,7 @@ use catalog::settings::failover::ClusterEmulation;
 use catalog::state::databases::is_consistent;
 use command::scatter::slot_stats::SlotStats;
 use command::scatter::slots::{SlotScan, cluster_cursor, has_slots_option};
-use command::{Dialect, Spec, id, scatter};
+use command::{Spec, id, scatter};
 use coordinator::Coordinator;
 use coordinator::commit::CommitOwner;
 use coordinator::commit::flush_marks::add_flush_marks;
@@ -157,7 +157,7 @@ impl Scatterer<'_> {
         let is_limited = self.raft.view().failover.emulation == ClusterEmulation::Yes
             && matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN | id::CLUSTER_SLOT_STATS)
             && !has_slots_option(args)
-            && self.connections.at(connection).is_some_and(|client| needs_quorum(self.raft, client));
+            && self.connections.at(connection).is_some_and(|client| client.needs_quorum(self.raft));
         if !is_limited {
             return Ok(None);
         }
@@ -227,7 +227,7 @@ impl Scatterer<'_> {
         args: &[&[u8]],
     ) -> CommandResult {
         let request = SlotStats::parse(args).map_err(|error| error.text().into_owned())?;
-        if !self.connections.at(connection).is_some_and(|client| needs_quorum(self.raft, client)) {
+        if !self.connections.at(connection).is_some_and(|client| client.needs_quorum(self.raft)) {
             return Err("ERR only a consistent database keeps its keys by slot".into());
         }
         match self.own_shards(connection, spec, args) {
@@ -247,7 +247,7 @@ impl Scatterer<'_> {
         let Stage::CountingSlots(request, shards) = &scatter.stage else { return };
         let counts: Result<Vec<_>, _> = scatter.parts.values().cloned().map(decode_slot_counts).collect();
         let Ok(counts) = counts else {
-            return self.finish_scatter(scatter, &RequestError::UnknownReply.to_resp());
+            return self.finish(scatter, &RequestError::UnknownReply.to_resp());
         };
         let counts: BTreeMap<Slot, u64> = counts.into_iter().flatten().collect();
         let slots = (0..Slot::COUNT).filter_map(Slot::new);
@@ -255,7 +255,7 @@ impl Scatterer<'_> {
         let mut reply = Vec::new();
         let all = own.map(|slot| (slot, counts.get(&slot).copied().unwrap_or(0))).collect();
         request.reply(all, &mut Writer::new(&mut reply, scatter.protocol));
-        self.finish_scatter(scatter, &reply);
+        self.finish(scatter, &reply);
     }
 
     fn begin_scatter(
@@ -330,15 +330,11 @@ impl Scatterer<'_> {
             Some(error) if error == RequestError::DatabaseGone.to_resp() => {
                 let error =
                     format!("-TRYAGAIN not executed: database {} is being dropped or replaced\r\n", index.0);
-                self.changer().reply_to_catalog_change(ticket, error.as_bytes());
+                self.changer().finish(ticket, error.as_bytes());
             }
-            Some(error) => self.changer().reply_to_catalog_change(ticket, &error),
-            None if parts.into_values().all(is_empty) => {
-                self.changer().change_catalog_for(ticket, &change, None)
-            }
-            None => self
-                .changer()
-                .reply_to_catalog_change(ticket, format!("-{}\r\n", not_empty_error(index)).as_bytes()),
+            Some(error) => self.changer().finish(ticket, &error),
+            None if parts.into_values().all(is_empty) => self.changer().propose_for(ticket, &change, None),
+            None => self.changer().finish(ticket, format!("-{}\r\n", not_empty_error(index)).as_bytes()),
         }
     }
 
@@ -362,9 +358,7 @@ impl Scatterer<'_> {
         if spec.is_write() && (groups.len() > 1 || has_indexes()) {
             // Only a transaction is atomic across shards, and only a transaction can carry flush marks.
             self.scatter.active.remove(&id);
-            let args = args.iter().map(|arg| &arg[..]).collect();
-            let invocation =
-                Invocation { spec, database, target: None, epoch, protocol, dialect: Dialect::Redis7, args };
+            let invocation = own_invocation(spec, (database, epoch), protocol, &args);
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
         let Some(scatter) = self.scatter.active.get(&id) else { return };
@@ -378,21 +372,14 @@ impl Scatterer<'_> {
         if is_atomic {
             // Read separately, two shards could both show a key that is being renamed, or neither.
             let since = scatter.since();
-            let commands = vec![Invocation {
-                spec,
-                database,
-                target: None,
-                epoch,
-                protocol,
-                dialect: Dialect::Redis7,
-                args: args_of(&args),
-            }];
+            let commands = vec![own_invocation(spec, (database, epoch), protocol, &args)];
             let part = Transaction { commands, ..Transaction::default() };
             let mut parts = groups.into_iter().map(|group| (group, part.clone())).collect();
             shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
             let owner = CommitOwner::Scatter { id, is_costly: spec.id == id::KEYS };
+            let io = &mut Io::new(self.env, self.connections);
             return self.coordinator.commit_two_phase(
-                &mut Io::new(self.env, self.connections),
+                io,
                 self.raft,
                 owner,
                 since,
@@ -402,22 +389,12 @@ impl Scatterer<'_> {
         }
         for group in groups {
             for database in &databases {
-                let args = args.iter().map(|arg| &arg[..]).collect();
-                let invocation = Invocation {
-                    spec,
-                    database: *database,
-                    target: None,
-                    epoch,
-                    protocol,
-                    dialect: Dialect::Redis7,
-                    args,
-                };
-                self.request_scatter_part(id, group, &invocation);
+                self.request_part(id, group, &own_invocation(spec, (*database, epoch), protocol, &args));
             }
         }
     }
 
-    fn request_scatter_part(&mut self, scatter: u64, group: GroupId, invocation: &Invocation<'_>) {
+    fn request_part(&mut self, scatter: u64, group: GroupId, invocation: &Invocation<'_>) {
         let since = self.scatter.active.get(&scatter).map_or(self.env.now(), Scatter::since);
         let waiter = Waiter::Scatter { id: scatter, group, since };
         let mut bytes = Vec::new();
@@ -440,7 +417,7 @@ impl Scatterer<'_> {
         let args = scatter.args.clone();
         let mut args = args_of(&args);
         args[1] = cursor.as_bytes();
-        self.request_scatter_part(
+        self.request_part(
             id,
             group,
             &Invocation { spec, database, target: None, epoch, protocol, dialect: self.env.dialect(), args },
@@ -448,7 +425,7 @@ impl Scatterer<'_> {
     }
 
     /// Handles one shard's result. An error fails the whole command.
-    pub fn handle_scatter_part(&mut self, id: u64, group: GroupId, part: Result<Bytes, RequestError>) {
+    pub fn handle_part(&mut self, id: u64, group: GroupId, part: Result<Bytes, RequestError>) {
         let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         scatter.waiting = scatter.waiting.saturating_sub(1);
         match part {
@@ -470,11 +447,7 @@ impl Scatterer<'_> {
     }
 
     /// Handles the result of an atomic read of all shards.
-    pub(super) fn handle_scatter_parts(
-        &mut self,
-        id: u64,
-        parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
-    ) {
+    pub(super) fn handle_parts(&mut self, id: u64, parts: Result<BTreeMap<GroupId, Bytes>, RequestError>) {
         let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         let reply =
             |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
@@ -491,7 +464,7 @@ impl Scatterer<'_> {
             return self.finish_empty_check(scatter);
         }
         if let Some(error) = scatter.failed.take() {
-            return self.finish_scatter(&scatter, &error);
+            return self.finish(&scatter, &error);
         }
         if matches!(scatter.stage, Stage::CountingSlots(..)) {
             return self.finish_slot_stats(&scatter);
@@ -500,19 +473,19 @@ impl Scatterer<'_> {
         let mut writer = Writer::new(&mut reply, scatter.protocol);
         if scatter.spec.is_write() {
             writer.ok();
-            return self.finish_scatter(&scatter, &reply);
+            return self.finish(&scatter, &reply);
         }
         if let Some((_, error)) =
             scatter.parts.iter().find(|(_, part)| RequestError::is_overdraft_reply(part))
         {
-            return self.finish_scatter(&scatter, error);
+            return self.finish(&scatter, error);
         }
         let parts: Result<Vec<(GroupId, Part)>, DecodeError> = std::mem::take(&mut scatter.parts)
             .into_iter()
             .map(|(group, bytes)| Part::from_bytes(bytes).map(|part| (group, part)))
             .collect();
         let Ok(mut parts) = parts else {
-            return self.finish_scatter(&scatter, &RequestError::UnknownReply.to_resp());
+            return self.finish(&scatter, &RequestError::UnknownReply.to_resp());
         };
         let has_slots = scatter.has_slots();
         match &mut scatter.stage {
@@ -556,12 +529,12 @@ impl Scatterer<'_> {
                 reply_of_parts(scatter.spec, &mut writer, parts, None, self.env.rng().next_u64());
             }
         }
-        self.finish_scatter(&scatter, &reply);
+        self.finish(&scatter, &reply);
     }
 
     /// Replies to the client. The slow log gets one entry for the command, however many pages it took.
-    fn finish_scatter(&mut self, scatter: &Scatter, reply: &[u8]) {
-        self.slow_log.record_slow_reply(
+    fn finish(&mut self, scatter: &Scatter, reply: &[u8]) {
+        self.slow_log.record_reply(
             self.connections,
             self.env,
             scatter.ticket,
@@ -592,13 +565,8 @@ impl Scatterer<'_> {
         add_flush_marks(self.env, self.raft, &mut parts);
         let Invocation { spec, protocol, .. } = *invocation;
         let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: Merge::Same };
-        self.coordinator.commit_parts(
-            &mut Io::new(self.env, self.connections),
-            self.raft,
-            owner,
-            ticket.since(),
-            parts,
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.coordinator.commit_parts(io, self.raft, owner, ticket.since(), parts);
     }
 
     fn changer(&mut self) -> CatalogChanger<'_> {

@@ -2,7 +2,6 @@
 //! checkers.
 
 use crate::connection::Connections;
-use crate::databases::needs_quorum;
 use crate::frontend::{Frontend, FrontendState};
 use available::Replicator;
 use base::{GroupId, Term, Time};
@@ -403,7 +402,7 @@ impl Inspector<'_> {
     /// The node's status for one client, with `not_serving` set for the mode of the client's database.
     pub(crate) fn status_for(&self, connection: ConnectionId) -> Status {
         let mut status = self.status(self.env.now());
-        if self.connections.at(connection).is_some_and(|client| !needs_quorum(self.raft, client)) {
+        if self.connections.at(connection).is_some_and(|client| !client.needs_quorum(self.raft)) {
             status.not_serving = status.not_serving_available;
         }
         status

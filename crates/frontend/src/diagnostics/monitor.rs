@@ -9,6 +9,7 @@ use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
 use shard::error_counts::add_errors;
+use shard::op::args_of;
 use shard::scripting::call_log::CallLog;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -54,7 +55,7 @@ pub(crate) struct Monitoring<'a> {
 
 impl Monitoring<'_> {
     /// MONITOR: makes the client a monitor.
-    pub(crate) fn begin_monitoring(&mut self, connection: ConnectionId) {
+    pub(crate) fn add(&mut self, connection: ConnectionId) {
         if let Some(client) = self.connections.get(connection) {
             let id = client.id();
             self.monitors.clients.insert(id);
@@ -64,19 +65,18 @@ impl Monitoring<'_> {
     }
 
     /// Removes a client from the monitors.
-    pub(crate) fn end_monitoring(&mut self, client: ClientId) {
+    pub(crate) fn remove(&mut self, client: ClientId) {
         self.monitors.clients.remove(&client);
         self.coordinator.set_monitored(!self.monitors.is_empty());
     }
 
     /// Shows a command to the monitors; for EXEC, its queued commands first.
-    pub(crate) fn feed_monitors(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+    pub(crate) fn feed(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if spec.id == id::EXEC
             && let Some(client) = self.connections.get(connection)
         {
             for (spec, args) in client.transaction.commands().to_vec() {
-                let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-                self.monitor_command(connection, spec, &args);
+                self.monitor_command(connection, spec, &args_of(&args));
             }
         }
         self.monitor_command(connection, spec, args);

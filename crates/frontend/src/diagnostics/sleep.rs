@@ -24,8 +24,7 @@ impl Diagnostics<'_> {
     /// Suspends the client, and replies OK after `delay`.
     pub(crate) fn begin_sleep(&mut self, connection: ConnectionId, args: &[&[u8]], delay: Duration) {
         let since = self.env.now();
-        let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend(connection);
+        let ticket = self.connections.suspend_for_reply(connection);
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         self.sleepers.clients.push(Sleeper { ticket, since, until: since + delay, args });
     }
@@ -36,7 +35,7 @@ impl Diagnostics<'_> {
         let due = self.sleepers.clients.extract_if(.., |sleeper| sleeper.until <= now);
         for Sleeper { ticket, since, args, .. } in due.collect::<Vec<_>>() {
             let spec = command::lookup(b"debug").expect("DEBUG is in the table");
-            self.slow_log.record_slow_reply(self.connections, self.env, ticket, since, spec, &args_of(&args));
+            self.slow_log.record_reply(self.connections, self.env, ticket, since, spec, &args_of(&args));
             self.connections.reply(ticket, b"+OK\r\n");
         }
     }

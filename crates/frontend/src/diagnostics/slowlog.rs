@@ -73,7 +73,7 @@ impl SlowLog {
     }
 
     /// Adds a command to the slow log.
-    pub(crate) fn record_slow(
+    pub(crate) fn record(
         &mut self,
         env: &mut Env,
         client: &Client,
@@ -99,7 +99,7 @@ impl SlowLog {
     }
 
     /// Adds a command with a deferred reply to the slow log, if it took long enough.
-    pub(crate) fn record_slow_reply(
+    pub(crate) fn record_reply(
         &mut self,
         connections: &Connections,
         env: &mut Env,
@@ -112,11 +112,11 @@ impl SlowLog {
         if is_slow(env, took)
             && let Some(client) = connections.peek(ticket)
         {
-            self.record_slow(env, client, spec, args, took, Vec::new());
+            self.record(env, client, spec, args, took, Vec::new());
         }
     }
 
-    pub(crate) fn record_slow_message(
+    pub(crate) fn record_message(
         &mut self,
         connections: &Connections,
         env: &mut Env,
@@ -127,7 +127,7 @@ impl SlowLog {
         if let BroadcastRequest::Publish { sharded, channel, message } = request
             && let Some(spec) = command::by_id(if *sharded { id::SPUBLISH } else { id::PUBLISH })
         {
-            self.record_slow_reply(
+            self.record_reply(
                 connections,
                 env,
                 ticket,
@@ -147,14 +147,14 @@ impl Diagnostics<'_> {
             let Some(client) = self.connections.peek(ticket) else { continue };
             match decode_op(&mut &op[..]) {
                 Ok(Op::Command(Invocation { spec, args, .. })) => {
-                    self.slow_log.record_slow(self.env, client, spec, &args, took, events);
+                    self.slow_log.record(self.env, client, spec, &args, took, events);
                 }
                 // The transaction's commands are logged in place of EXEC.
                 Ok(Op::Transaction(transaction)) => {
                     for invocation in transaction.commands.iter().take(self.env.config().slow_log_entries_max)
                     {
                         let Invocation { spec, args, .. } = invocation;
-                        self.slow_log.record_slow(self.env, client, spec, args, took, events.clone());
+                        self.slow_log.record(self.env, client, spec, args, took, events.clone());
                     }
                 }
                 _ => {}

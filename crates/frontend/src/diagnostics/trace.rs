@@ -35,9 +35,6 @@ impl Diagnostics<'_> {
 
     fn reply_trace(&mut self, connection: ConnectionId, events: &[TraceEvent]) {
         let lines = Trace::lines(events, self.env.me());
-        self.reply(connection).with(|reply| {
-            reply.array(lines.len());
-            lines.iter().for_each(|line| reply.simple(line));
-        });
+        self.reply(connection).lines(&lines);
     }
 }

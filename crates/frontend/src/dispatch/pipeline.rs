@@ -5,10 +5,10 @@
 //! most one open pipeline.
 
 use super::route::Route;
-use crate::broadcast::message_of;
 use crate::diagnostics::slowlog::is_slow;
 use crate::frontend::Frontend;
 use crate::multi::exec_error;
+use crate::pubsub::message_of;
 use base::GroupId;
 use command::Spec;
 use coordinator::commit::pipeline::{OPTIMISTIC, Pipeline, RequestResult};
@@ -76,13 +76,8 @@ impl Frontend<'_> {
         let since =
             if pipeline.has_optimistic() { self.connections.timeout_start(first) } else { first.since() };
         let user = self.connections.restricted_user(connection);
-        self.coordinator.commit_pipeline(
-            &mut Io::new(self.env, self.connections),
-            self.raft,
-            pipeline,
-            since,
-            user,
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.coordinator.commit_pipeline(io, self.raft, pipeline, since, user);
     }
 
     /// Gives all requests of a pipeline the same error.
@@ -112,7 +107,7 @@ impl Frontend<'_> {
         let is_slow = is_slow(self.env, self.env.now().since(since));
         let record_if_slow = |this: &mut Self, ticket, command: Option<&[u8]>| {
             if is_slow && let Some(Ok(Op::Command(slow))) = command.map(|mut it| decode_op(&mut it)) {
-                this.state.slow_log.record_slow_reply(
+                this.state.slow_log.record_reply(
                     this.connections,
                     this.env,
                     ticket,
@@ -144,7 +139,7 @@ impl Frontend<'_> {
             RequestResult::Publish { reply, messages, parts } => {
                 effects.by_ref().take(parts).for_each(drop);
                 messages.iter().filter(|_| is_slow).for_each(|(_, it)| {
-                    self.state.slow_log.record_slow_message(self.connections, self.env, ticket, since, it)
+                    self.state.slow_log.record_message(self.connections, self.env, ticket, since, it)
                 });
                 self.publish_for(ticket, reply, messages);
             }

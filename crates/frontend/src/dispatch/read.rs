@@ -63,13 +63,8 @@ impl ShardReader<'_> {
         if yields {
             self.connections.suspend(connection);
         }
-        self.raft.read(
-            &mut Io::new(self.env, self.connections),
-            group,
-            Waiter::Client(ticket),
-            query.into(),
-            ordered,
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.read(io, group, Waiter::Client(ticket), query.into(), ordered);
         // Suspend in two cases. Later commands must not overtake a read that yields to a woken client, or
         // pile up behind a long read. And a connection that always has a read pending would never return to
         // local reads.

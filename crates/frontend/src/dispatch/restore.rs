@@ -25,8 +25,7 @@ impl Frontend<'_> {
             return Ok(None);
         }
         portable_restore(self.connections, self.env, self.raft, connection, args).inspect_err(|error| {
-            self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
-            self.connections.reply_error(connection, error);
+            self.connections.reject(connection, error);
             self.record_rejected(connection, spec);
         })
     }

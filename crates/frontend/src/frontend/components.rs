@@ -24,6 +24,7 @@ use crate::swap::Swapper;
 use crate::tracking::Invalidator;
 use crate::wait::WaitCommands;
 use env::request::ConnectionId;
+
 impl Frontend<'_> {
     #[inline]
     pub(crate) fn invalidator(&mut self) -> Invalidator<'_> {

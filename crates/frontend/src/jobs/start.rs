@@ -57,7 +57,7 @@ impl JobCommands<'_> {
             }
             None => {
                 let start = JobChange::Start { name, spec, gateway: self.env.me(), library: None };
-                self.changer().change_catalog(connection, args, &CatalogCommand::Job(start));
+                self.changer().propose(connection, args, &CatalogCommand::Job(start));
             }
         }
         Ok(())

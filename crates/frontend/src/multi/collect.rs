@@ -3,10 +3,10 @@
 
 use super::plan::ExecPlan;
 use super::{KeptTransaction, QueuedCommands, ReplyPart};
-use crate::broadcast::message_of;
 use crate::dispatch::route::route_command;
 use crate::frontend::Frontend;
 use crate::multi::exec::exec_shortage;
+use crate::pubsub::message_of;
 use base::DatabaseIndex;
 use command::Scope;
 use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC, Queued};

@@ -2,11 +2,11 @@
 
 use super::conflicts::{Cause, Changes, Use, UsedKeys};
 use super::subscriptions::ChangedSubscriptions;
-use crate::commands::connection::Hello;
-use crate::commands::scripting::libraries_in_dump;
+use crate::connection::hello::Hello;
 use crate::databases::database_index_of;
 use crate::indexes::index_prefixes;
 use crate::multi::plan::Planner;
+use crate::scripts::dump::libraries_in_dump;
 use crate::swap::parse_swap;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex};

@@ -224,12 +224,8 @@ impl Frontend<'_> {
         }
         let only = only.and_then(|group| Some((group, shards.remove(&group)?)));
         let Some((group, transaction)) = only else {
-            return self.coordinator.commit_in_batch(
-                &mut Io::new(self.env, self.connections),
-                self.raft,
-                ticket,
-                shards,
-            );
+            let io = &mut Io::new(self.env, self.connections);
+            return self.coordinator.commit_in_batch(io, self.raft, ticket, shards);
         };
         let writes = has_writes(&transaction);
         let op = Op::Transaction(transaction);

@@ -2,8 +2,7 @@
 //! after the transaction's scripts, so a script's PUBLISH or PUBSUB must not depend on them.
 
 use super::conflicts::Cause;
-use crate::commands::pubsub::{introspection_request, subscription_action};
-use crate::pubsub::Subscriptions;
+use crate::pubsub::{Subscriptions, introspection_request, subscription_action};
 use bytes::Bytes;
 use command::{Spec, glob, id};
 use env::api::ClientId;

@@ -3,8 +3,7 @@
 
 use super::stream::{EVENTS, Missed};
 use super::subscriptions::ClientSubscriptions;
-use super::{Event, PubSub};
-use crate::tracking::INVALIDATE_CHANNEL;
+use super::{Event, INVALIDATE_CHANNEL, PubSub};
 use command::families::sentinel::is_sentinel_channel;
 use env::api::{ClientId, Level};
 use shard::keyspace_events::CHANNEL_PREFIXES;

@@ -58,11 +58,11 @@ impl Frontend<'_> {
         let (index, protocol) = (client.database(), client.protocol());
         let database =
             self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
-        let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend(connection);
+        let ticket = self.connections.suspend_for_reply(connection);
         let arguments = arguments.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let io = &mut Io::new(self.env, self.connections);
         self.coordinator.start_map_reduce(
-            &mut Io::new(self.env, self.connections),
+            io,
             self.raft,
             MapReduceCall { ticket, protocol, database, library, function, merge, arguments },
         );

@@ -1,8 +1,8 @@
 //! Answers a script's *questions*: calls that need this node's state or the cluster's subscribers. These are
 //! INFO, PUBSUB, and the number of receivers for a PUBLISH.
 
-use crate::commands::pubsub::introspection_request;
 use crate::frontend::Frontend;
+use crate::pubsub::introspection_request;
 use bytes::Bytes;
 use command::id;
 use coordinator::optimistic::QuestionId;
@@ -37,11 +37,7 @@ impl Frontend<'_> {
 
     /// Hands the answer to the script's transaction.
     pub(crate) fn answer_script(&mut self, id: QuestionId, answer: Vec<u8>) {
-        self.coordinator.handle_occ_reply(
-            &mut Io::new(self.env, self.connections),
-            self.raft,
-            id,
-            Ok(answer.into()),
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.coordinator.handle_occ_reply(io, self.raft, id, Ok(answer.into()));
     }
 }

@@ -56,7 +56,7 @@ impl Frontend<'_> {
             }
             _ => self.change_of_index(connection, index, spec, args)?,
         };
-        self.changer().change_catalog(connection, args, &CatalogCommand::Index(change));
+        self.changer().propose(connection, args, &CatalogCommand::Index(change));
         Ok(())
     }
 

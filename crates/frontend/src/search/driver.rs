@@ -151,7 +151,7 @@ impl Frontend<'_> {
                 }
             }
         };
-        self.state.slow_log.record_slow_reply(
+        self.state.slow_log.record_reply(
             self.connections,
             self.env,
             ticket,

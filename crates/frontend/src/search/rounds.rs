@@ -296,8 +296,7 @@ impl Searcher<'_> {
         if self.env.tracer().is_on() {
             self.env.tracer_mut().alias(TraceKey::Client(client.id()), TraceKey::Scatter(id));
         }
-        let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend(connection);
+        let ticket = self.connections.suspend_for_reply(connection);
         Some(Search {
             id,
             ticket,

@@ -72,25 +72,21 @@ impl Swapper<'_> {
         }
         own.watchdog.next_attempt = now + RESEND_INTERVAL;
         if base::bug!(self.env.config().bugs.swap_ignores_receipt) {
-            return self.write_swap_step(Waiter::None, SwapStep::Abort(fence));
+            return self.write_step(Waiter::None, SwapStep::Abort(fence));
         }
         if open.is_bound {
             let waiter = Waiter::Swap { id: own.watchdog.id, since: now };
-            self.raft.write(
-                &mut Io::new(self.env, self.connections),
-                swap_receipt_shard(self.raft),
-                waiter,
-                &Op::Settle(swap_receipt(fence).id),
-            );
+            let io = &mut Io::new(self.env, self.connections);
+            self.raft.write(io, swap_receipt_shard(self.raft), waiter, &Op::Settle(swap_receipt(fence).id));
         } else {
             base::mark!("swap_cancelled");
-            self.write_swap_step(Waiter::None, SwapStep::Cancel(fence));
+            self.write_step(Waiter::None, SwapStep::Cancel(fence));
         }
     }
 
     /// Commits or aborts a bound swap according to its transaction's outcome. While the outcome is unknown,
     /// the shard is asked again.
-    pub(super) fn handle_swap_settlement(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
+    pub(super) fn handle_settlement(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
         let Watchdog { fence, id: awaited, .. } = self.swaps.watchdog;
         let step = match reply.ok().filter(|_| id == awaited).map(Settlement::from_bytes) {
             Some(Ok(Settlement::Executed(_))) => {
@@ -108,7 +104,7 @@ impl Swapper<'_> {
             }
             _ => return,
         };
-        self.write_swap_step(Waiter::None, step);
+        self.write_step(Waiter::None, step);
     }
 }
 

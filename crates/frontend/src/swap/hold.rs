@@ -5,7 +5,7 @@
 
 use super::{RESEND_INTERVAL, Swapper, Swaps};
 use crate::connection::Client;
-use crate::databases::{database_index_of, index_selected_by_name, needs_quorum};
+use crate::databases::{database_index_of, index_selected_by_name};
 use base::{DatabaseId, MappingEpoch, Time};
 use catalog::state::databases::{is_consistent, is_local};
 use catalog::state::swaps::OpenSwap;
@@ -52,7 +52,7 @@ impl Swaps {
 
 impl Swapper<'_> {
     /// True if a command must wait for a swap. The command is then parsed again.
-    pub(crate) fn must_wait_for_swap(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
+    pub(crate) fn must_wait(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         let (swaps, hold) = (&self.raft.view().swaps, &*self.swap_hold);
 
         let Some(client) = self.connections.at(connection) else { return false };
@@ -109,7 +109,7 @@ impl Swapper<'_> {
     #[cold]
     pub(crate) fn hold_for_swap(&mut self, connection: ConnectionId, since: Time) -> bool {
         let Some(client) = self.connections.at(connection) else { return false };
-        let is_cut_off = self.raft.outage().is_some() && needs_quorum(self.raft, client);
+        let is_cut_off = self.raft.outage().is_some() && client.needs_quorum(self.raft);
         if is_cut_off || self.env.now().since(since) >= self.env.config().request_timeout * 4 / 5 {
             return false;
         }
@@ -121,7 +121,7 @@ impl Swapper<'_> {
     }
 
     /// Fences swapped local databases, and retries the held commands. Called at a tick or a catalog change.
-    pub fn refresh_swap_hold(&mut self) {
+    pub fn refresh_hold(&mut self) {
         let (view, now) = (self.raft.view(), self.env.now());
         let is_unfenced = |(id, at): &(DatabaseId, MappingEpoch)| {
             is_local(*id) && view.databases.contains(&Some(*id)) && local_fence(self.raft, *id) < *at
@@ -132,12 +132,8 @@ impl Swapper<'_> {
         if unfenced != hold.unfenced || now >= hold.next_fence {
             (hold.unfenced, hold.next_fence) = (unfenced.clone(), now + RESEND_INTERVAL);
             for (database, epoch) in unfenced {
-                self.raft.write(
-                    &mut Io::new(self.env, self.connections),
-                    local,
-                    Waiter::None,
-                    &Op::FenceMapping(epoch, vec![database]),
-                );
+                let io = &mut Io::new(self.env, self.connections);
+                self.raft.write(io, local, Waiter::None, &Op::FenceMapping(epoch, vec![database]));
             }
         }
         let held = std::mem::take(&mut self.swap_hold.held);
@@ -148,7 +144,7 @@ impl Swapper<'_> {
     #[inline]
     pub(crate) fn poll_local_fences(&mut self) {
         if self.swap_hold.unfenced.iter().any(|(id, at)| local_fence(self.raft, *id) >= *at) {
-            self.refresh_swap_hold();
+            self.refresh_hold();
         }
     }
 }

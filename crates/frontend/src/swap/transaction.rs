@@ -117,7 +117,7 @@ impl Swapper<'_> {
             // An earlier SWAPDB is unresolved, although an outage has already given it an error reply.
             Some(Swap { request: Some(_), .. }) => RequestError::Unknown.to_resp(),
             Some(_) => {
-                let Some(ticket) = self.changer().await_catalog_change(connection, args) else { return };
+                let Some(ticket) = self.changer().begin(connection, args) else { return };
                 self.swaps.by_client.entry(ticket.client()).and_modify(|swap| {
                     (swap.request, swap.since) = (Some((ticket, count)), self.env.now());
                 });
@@ -137,10 +137,10 @@ impl Swapper<'_> {
         }
         let swap = entry.remove();
         if let Some((ticket, _)) = swap.request {
-            self.changer().reply_to_catalog_change(ticket, &RequestError::Unknown.to_resp());
+            self.changer().finish(ticket, &RequestError::Unknown.to_resp());
         }
         if swap.holds_local {
-            self.refresh_swap_hold();
+            self.refresh_hold();
         }
         self.end_abandoned_swap();
     }

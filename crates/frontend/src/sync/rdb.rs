@@ -272,8 +272,7 @@ impl Exporter<'_> {
         }
         let eof_mark = self.random_mark();
         let replid = (spec.id == id::PSYNC).then(|| self.random_mark());
-        let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend(connection);
+        let ticket = self.connections.suspend_for_reply(connection);
         let mut groups = self.raft.view().shards.clone();
         groups.push(self.raft.view().local_group);
         let export = Export {

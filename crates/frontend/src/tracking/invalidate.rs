@@ -14,9 +14,10 @@
 //! invalidation. A client in broadcast mode may also cache what other connections have read, so it is told
 //! to flush for as long as a shard isn't observed.
 
-use super::{INVALIDATE_CHANNEL, Invalidator, Tracker, TrackingTable};
+use super::{Invalidator, Tracker, TrackingTable};
 use crate::connection::Connections;
 use crate::connection::ids::public_id;
+use crate::pubsub::INVALIDATE_CHANNEL;
 use base::{Duration, GroupId};
 use bytes::Bytes;
 use command::Spec;
@@ -82,8 +83,7 @@ impl Invalidator<'_> {
     /// Tracks the keys of a read; call it before the read is submitted. Returns whether the client caches the
     /// reply.
     pub(crate) fn track_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return false };
         let Some(tracker) = self.tracking.of(id).filter(|tracker| tracker.caches()) else {
             return false;
         };
@@ -102,8 +102,7 @@ impl Invalidator<'_> {
 
     /// Orders a tracking client's invalidations after the reply of its current script.
     pub(crate) fn track_script_reply(&mut self, connection: ConnectionId) {
-        let Some(client) = self.connections.get(connection) else { return };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return };
         if self.tracking.of(id).is_some() {
             self.connections.track_reply(connection);
         }
@@ -119,8 +118,7 @@ impl Invalidator<'_> {
         spec: &Spec,
         args: &[&[u8]],
     ) {
-        let Some(client) = self.connections.get(connection) else { return };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return };
         let Some(tracker) = self.tracking.of(id) else { return };
         let broadcast = tracker.broadcast;
         self.connections.track_reply(connection);
@@ -349,8 +347,7 @@ impl Invalidator<'_> {
 
     /// Invalidates a command's keys right after its reply, because their changes can't be observed.
     pub(crate) fn invalidate_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
-        let Some(client) = self.connections.get(connection) else { return };
-        let id = client.id();
+        let Some(id) = self.connections.id_of(connection) else { return };
         let keys: BTreeSet<&[u8]> = spec.keys(args).into_iter().collect();
         for key in keys {
             self.invalidate(id, Some(&[key]));

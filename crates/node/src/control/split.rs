@@ -86,7 +86,7 @@ impl Node {
             },
             (SplitStep::Release, _) if self.splitter.held_for == Some(attempt) => {
                 (self.splitter.held_for, self.splitter.drains_for) = (None, None);
-                self.frontend().split_holder().release_split_hold();
+                self.frontend().split_holder().release();
             }
             (SplitStep::Release, _) => {}
         }
@@ -94,7 +94,7 @@ impl Node {
 
     fn report_drained(&mut self) {
         if let Some((attempt, leader)) = self.splitter.held_for.zip(self.splitter.drains_for)
-            && self.frontend().split_holder().is_drained_for_split()
+            && self.frontend().split_holder().is_drained()
         {
             self.splitter.drains_for = None;
             self.send_split_step(leader, attempt, SplitStep::Drained);

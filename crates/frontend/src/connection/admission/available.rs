@@ -5,7 +5,6 @@
 
 use super::growth::may_grow;
 use super::{Admitter, Class, needs_admission};
-use crate::multi::uses_available_database;
 use command::id;
 use env::request::ConnectionId;
 
@@ -30,7 +29,7 @@ impl Admitter<'_> {
     ) -> Option<Class> {
         let (client, spec) = self.connections.at(connection).zip(command::resolve(args).ok())?;
         let is_queued = client.transaction.in_multi() && spec.id != id::EXEC;
-        if is_queued || !uses_available_database(self.raft, client) {
+        if is_queued || !client.uses_available_database(self.raft) {
             None
         } else if is_time_unknown {
             needs_admission(spec).then_some(Class::Clock)

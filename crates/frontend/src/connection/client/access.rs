@@ -4,8 +4,10 @@ use super::{Client, ReplyMode, ReplyState};
 use crate::swap::selection::Selection;
 use base::{DatabaseIndex, Time};
 use catalog::acl::permissions::Access;
+use catalog::state::databases::{is_available, is_consistent};
 use command::Spec;
 use env::api::ClientId;
+use multiraft::MultiRaft;
 use resp::Protocol;
 use std::sync::Arc;
 
@@ -40,6 +42,16 @@ impl Client {
 
     pub(crate) fn database(&self) -> DatabaseIndex {
         self.selection.index()
+    }
+
+    /// Whether the client has selected a consistent database. An outage doesn't affect the other databases.
+    pub(crate) fn needs_quorum(&self, raft: &MultiRaft) -> bool {
+        raft.database(self.database()).is_none_or(is_consistent)
+    }
+
+    /// Whether the client has selected an available database, or its open transaction will.
+    pub(crate) fn uses_available_database(&self, raft: &MultiRaft) -> bool {
+        self.transaction.selects_available() || raft.database(self.database()).is_some_and(is_available)
     }
 
     /// The size of the client's input and output buffers.

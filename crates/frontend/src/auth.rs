@@ -254,3 +254,27 @@ impl Frontend<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Users;
+    use catalog::Catalog;
+    use catalog::command::CatalogCommand;
+    use env::api::Config;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_new_user_leaves_the_compiled_rules_of_the_other_users_in_place() {
+        let mut catalog = Catalog::bootstrap(&Config::default().initial_cluster(), 1, [0, 0]);
+        let mut users = Users::unknown();
+        assert!(!users.is_passwordless());
+        assert_eq!(
+            [users.refresh(&catalog), users.refresh(&catalog), users.is_passwordless()],
+            [true, false, true]
+        );
+        let default = Arc::clone(users.default());
+        catalog.apply(CatalogCommand::SetUser { name: "ann".into(), rules: Vec::new() });
+        assert!(users.refresh(&catalog) && users.get(b"ann").is_some());
+        assert!(Arc::ptr_eq(&default, users.default()));
+    }
+}

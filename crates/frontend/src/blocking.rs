@@ -43,6 +43,8 @@ use waiting::Waiting;
 
 mod registration;
 mod requeue;
+#[cfg(test)]
+mod tests;
 mod tick;
 mod waiting;
 

@@ -278,3 +278,21 @@ impl Frontend<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Broadcasts, PartialReply};
+    use crate::testing::Fixture;
+
+    #[test]
+    fn counts_of_receivers_take_their_places_in_any_order_of_arrival() {
+        let ((mut node, connection), mut broadcasts) = (Fixture::new(), Broadcasts::default());
+        let (ticket, rest) = (node.connections.ticket(connection, None), b"*3\r\n+OK\r\n".to_vec());
+        let counts = vec![(4, Vec::new()), (9, Vec::new())];
+        broadcasts.partial.insert(1, PartialReply { ticket, rest, counts, missing: 2 });
+        broadcasts.fill_partial_reply(&mut node.connections, 1, 1, b":2\r\n".to_vec());
+        assert_eq!(node.take_output(), "");
+        broadcasts.fill_partial_reply(&mut node.connections, 1, 0, b":1\r\n".to_vec());
+        assert_eq!(node.take_output(), "*3 :1 +OK :2");
+    }
+}

@@ -125,6 +125,13 @@ impl CatalogChanger<'_> {
         self.raft.write(io, GroupId::META, Waiter::Catalog(ticket), &Op::Catalog(&encoded));
     }
 
+    /// Proposes a catalog change for the front end itself, with no check of its size. The outcome goes to
+    /// `waiter`.
+    pub(crate) fn submit(&mut self, waiter: Waiter, command: &CatalogCommand) {
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.write(io, GroupId::META, waiter, &Op::Catalog(&command.to_bytes()));
+    }
+
     /// Drops indexes for a command that has deleted their keys, and then sends `reply` (by default OK).
     pub(crate) fn drop_after_deletion(
         &mut self,
@@ -156,14 +163,8 @@ impl CatalogChanger<'_> {
     pub(crate) fn finish(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         if let Some(at) = self.catalog_changes.requests.iter().position(|(request, ..)| *request == ticket) {
             let (_, spec, args) = self.catalog_changes.requests.swap_remove(at);
-            self.slow_log.record_reply(
-                self.connections,
-                self.env,
-                ticket,
-                ticket.since(),
-                spec,
-                &args_of(&args),
-            );
+            let args = args_of(&args);
+            self.slow_log.record_reply(self.connections, self.env, ticket, ticket.since(), spec, &args);
         }
         self.connections.reply(ticket, reply);
     }
@@ -353,4 +354,23 @@ pub(crate) fn not_empty_error(index: DatabaseIndex) -> String {
         "ERR database {} isn't empty, and stays as it is: FLUSHDB empties it (a local one on each of its nodes), and DATABASE DROP name FORCE drops it with its keys",
         index.0
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{Fixture, parse};
+    use base::Index;
+
+    #[test]
+    fn a_reply_waits_for_the_local_catalog_until_the_request_timeout() {
+        let (mut node, connection) = Fixture::new();
+        let ticket =
+            node.frontend().changer().begin(connection, &parse("script flush").1).expect("it is open");
+        node.frontend().changer().reply_once_applied(ticket, Index(5), "+OK\r\n".into());
+        node.frontend().poll_catalog_changes();
+        assert_eq!((node.is_suspended(connection), node.take_output()), (true, "".into()));
+        node.advance_ms(10_000);
+        node.frontend().poll_catalog_changes();
+        assert_eq!(node.take_output(), "+OK");
+    }
 }

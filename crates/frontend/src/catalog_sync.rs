@@ -287,3 +287,21 @@ pub(crate) fn knows_script(
 fn names_catalog_entry(spec: &Spec) -> bool {
     spec.scope == Scope::Script || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{CLIENT, Fixture, parse};
+
+    #[test]
+    fn a_job_is_not_reported_from_a_catalog_that_lags() {
+        let ((mut node, connection), (spec, args)) = (Fixture::new(), parse("job status j"));
+        assert_eq!(node.frontend().barrier().must_wait(connection, spec, &args), Ok(true));
+        node.frontend().barrier().handle_index(CLIENT, Ok(5u64.to_le_bytes().to_vec().into()));
+        node.frontend().barrier().resume_clients();
+        assert_eq!(node.frontend().barrier().must_wait(connection, spec, &args), Ok(true));
+        node.advance_ms(10_000);
+        node.frontend().barrier().resume_clients();
+        let error = format!("-{}\r\n", super::CATALOG_LAGS);
+        assert_eq!(node.frontend().barrier().must_wait(connection, spec, &args), Err(error.into()));
+    }
+}

@@ -11,6 +11,7 @@ use multiraft::MultiRaft;
 use resp::Protocol;
 use shard::op::{Args, Invocation, args_of};
 use std::borrow::Cow;
+
 /// Resolves an index or a name in this catalog.
 pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
     let by_number = command::args::database_index(arg).ok();
@@ -106,7 +107,7 @@ pub(crate) fn invocation_in<'a>(
     Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
 }
 
-/// A command that the gateway generates itself. Its reply doesn't depend on the client's dialect.
+/// A command that the gateway sends to a shard for its own use, always in the dialect of Redis 7.
 pub(crate) fn own_invocation<'a>(
     spec: &'static Spec,
     (database, epoch): (DatabaseId, MappingEpoch),

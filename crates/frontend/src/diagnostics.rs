@@ -4,11 +4,12 @@
 
 use crate::connection::Connections;
 use crate::connection::reply::Reply;
-use crate::diagnostics::sleep::Sleepers;
-use crate::diagnostics::slowlog::SlowLog;
 use env::Env;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
+use sleep::Sleepers;
+use slowlog::SlowLog;
+
 pub(crate) mod command_stats;
 pub(crate) mod gather;
 pub(crate) mod history;

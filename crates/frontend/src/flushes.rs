@@ -11,17 +11,15 @@ use crate::catalog_change::{CatalogChanger, CatalogChanges};
 use crate::connection::Connections;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::indexes::{index_table, may_have_indexes};
-use base::codec::Encode;
 use base::{DatabaseId, Duration, GroupId, Time};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::databases::is_consistent;
 use catalog::state::indexes::IndexChange;
 use command::{Spec, id};
+use env::Env;
 use env::request::{ReplyTicket, Waiter};
-use env::{Env, Io};
 use multiraft::MultiRaft;
-use shard::op::Op;
 use shard::state_machine::flush_marks::{FlushMark, shard_of_marks};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,13 +104,7 @@ impl Flusher<'_> {
 
     /// Drops indexes for a flush whose reply nobody awaits.
     pub(crate) fn drop_unawaited(&mut self, change: IndexChange) {
-        let io = &mut Io::new(self.env, self.connections);
-        self.raft.write(
-            io,
-            GroupId::META,
-            Waiter::None,
-            &Op::Catalog(&CatalogCommand::Index(change).to_bytes()),
-        );
+        self.changer().submit(Waiter::None, &CatalogCommand::Index(change));
     }
 
     fn changer(&mut self) -> CatalogChanger<'_> {

@@ -5,6 +5,7 @@ use catalog::state::indexes::IndexTable;
 use command::{Spec, id};
 use multiraft::MultiRaft;
 use std::borrow::Cow;
+
 /// The error of a node that can't tell whether an index exists.
 pub(crate) const INDEX_UNCONFIRMED: &str =
     "TRYAGAIN not executed: this node can't confirm that its list of indexes is current; use another node";

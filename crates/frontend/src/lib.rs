@@ -6,8 +6,20 @@
 //! # Entry points
 //!
 //! The node owns a [`FrontendState`] and the [`Connections`], and borrows them with the lower layers as a
-//! [`Frontend`] for each call. Its `handle_*` methods take inputs and results; the others are steps of the
-//! node's tick and flush. [`Inspector`] is the read-only counterpart, which collects the node's status.
+//! [`Frontend`] for each call. The `handle_*` methods of the `Frontend` and of its components take inputs and
+//! results; the other methods are steps of the node's tick and flush. [`Inspector`] is the read-only
+//! counterpart, which collects the node's status.
+//!
+//! # Components
+//!
+//! A function's signature shows what the function can change. The code of a feature takes the first of these
+//! forms that suffices:
+//!
+//! 1. A function of the layers that it names, or a method of the feature's state struct.
+//! 2. A method of a *component*: a handle that borrows the feature's state and the layers that the feature
+//!    uses. `frontend::components` lends the components out, and shows what each one borrows.
+//! 3. A method of [`Frontend`], if the code connects several features. Examples are dispatch, EXEC, and the
+//!    closing of a connection.
 //!
 //! # Invariants
 //!
@@ -16,38 +28,55 @@
 //!   or suspend a connection, through `env::ReplySink`. The node hands over all other results from queues.
 //! - A feature's state is one struct, whose fields are private to its module. The same rule applies to a
 //!   feature's state in a `Client`. Only `connection` can change the other fields of a `Client`.
-//! - [`PubSub`], [`Exporter`] and `Searcher` borrow only their own state and the layers that they use. They
-//!   call no other feature, but return any work for other features to the [`Frontend`].
-//! - `commands` calls the features. Its only entry point is `run_node_command`, for `dispatch` and for EXEC.
+//! - No component can reach the `Frontend`. A component borrows the components below it, and returns any work
+//!   for other features as a value.
+//! - `commands` calls the features. Its entry point is `run_node_command`, for `dispatch` and for EXEC.
 //!
-//! # Modules, in the order in which a request travels
+//! # Modules, from the top down
+//!
+//! Each module is followed by its components. A module imports `frontend` and the modules after it.
 //!
 //! 1. `frontend`: the state, the handle, and the steps of a tick and a flush.
-//! 2. `connection`: parses input, applies backpressure and CLIENT PAUSE, orders replies, and sends output.
-//! 3. `dispatch`: checks and routes a command, and submits it if it concerns one shard. The checks are in
-//!    `startup` (LOADING), `auth` (ACL) and `catalog_sync` (names that this node doesn't know yet).
-//!    `split` and `swap` hold commands back during a shard split or a SWAPDB, and `swap` drives SWAPDB.
-//!    The overview of `dispatch` lists the paths by which a data command is executed.
-//! 4. Commands that take several steps:
-//!    - `cross_shard`: multi-key and scatter-gather commands, and the coordinator's results.
-//!    - `multi`: MULTI, EXEC and WATCH.
-//!    - `scripts`: loading scripts, and their side effects.
-//!    - `blocking`: BLPOP and the like.
-//!    - `search`: the `FT` commands.
-//! 5. `commands`: handlers of the commands that run on no shard. They use:
-//!    - `catalog_change` and `config`: changes of the catalog, and the parameters of CONFIG.
-//!    - `placement` and `catalog_size`: checks that a catalog change leaves enough room.
-//!    - `broadcast`: requests to all nodes.
-//!    - `wait`: WAIT and WAITAOF.
-//!    - `jobs`: JOB.
+//! 2. `dispatch` (`ShardReader`): checks and routes a command, and submits it if it concerns one shard. The
+//!    overview of `dispatch` lists the paths by which a data command is executed.
+//! 3. Commands that run on no shard:
+//!    - `commands` (`AclCommands`, `BackupCommands`, `SubscribeCommands`): the handlers.
+//!    - `config`: the parameters of CONFIG.
 //!    - `sentinel`: SENTINEL.
-//!    - `migrate`: MIGRATE.
-//! 6. Output that answers no command:
-//!    - `pubsub`: messages and keyspace events.
-//!    - `tracking`: invalidations for client-side caching.
-//!    - `sync`: RDB export and the replication stream, for SYNC and PSYNC.
-//! 7. `diagnostics`: MONITOR, the slow log, statistics, traces, the node's status and history, and
-//!    SIHAI GATHER.
+//!    - `jobs` (`JobCommands`): JOB.
+//!    - `wait` ([`WaitCommands`]): WAIT and WAITAOF.
+//!    - `migrate` ([`Migrator`]): MIGRATE.
+//!    - `placement` (`Placer`): checks that a change of replicas or members leaves enough room.
+//! 4. Commands that take several steps:
+//!    - `multi` (`Planner`): MULTI, EXEC and WATCH.
+//!    - `cross_shard` ([`Scatterer`]): multi-key and scatter-gather commands, and the coordinator's results.
+//!    - `blocking` ([`Blocking`]): BLPOP and the like.
+//!    - `flushes` (`Flusher`): drops the search indexes of a flushed database.
+//! 5. Reasons for a command to wait:
+//!    - `catalog_sync` ([`CatalogBarrier`]): names that this node doesn't know yet.
+//!    - `split` ([`SplitHolder`]): a shard split.
+//!    - `swap` ([`Swapper`]): a SWAPDB, which this module also drives.
+//! 6. Changes of the catalog, and the features that they concern:
+//!    - `scripts` ([`ScriptLoader`]): loading scripts, and their side effects.
+//!    - `catalog_change` (`CatalogChanger`) and `catalog_size`: proposes a change, if the catalog has room.
+//!    - `search` (`Searcher`): the `FT` commands.
+//! 7. Output that answers no command:
+//!    - `broadcast`: requests to all nodes.
+//!    - `tracking` (`Invalidator`): invalidations for client-side caching.
+//!    - `pubsub` ([`PubSub`]): messages and keyspace events.
+//!    - `sync` ([`Exporter`]): RDB export and the replication stream, for SYNC and PSYNC.
+//! 8. Access and observation:
+//!    - `auth`: ACL checks, and the audit log.
+//!    - `diagnostics` ([`Diagnostics`], `Monitoring`, [`Inspector`]): MONITOR, the slow log, statistics,
+//!      traces, the node's status and history, and SIHAI GATHER.
+//!    - `startup`: LOADING.
+//! 9. `connection` (`Admitter`, `Reply`): parses input, applies backpressure and CLIENT PAUSE, orders
+//!    replies, and sends output.
+//! 10. `databases` and `indexes`, which look names up in the catalog, and `operation_ids`.
+//!
+//! Two modules also import upwards. `multi` routes its commands with `dispatch::route`. `connection` keeps
+//! the features' state in each `Client`, treats blocked clients specially, and begins each command's
+//! dispatch.
 
 #![forbid(unsafe_code)]
 
@@ -80,6 +109,8 @@ mod split;
 mod startup;
 mod swap;
 mod sync;
+#[cfg(test)]
+mod testing;
 mod tracking;
 mod wait;
 

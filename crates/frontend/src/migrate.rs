@@ -23,6 +23,9 @@ use shard::errors::RequestError;
 use shard::op::{Op, Transaction, Watched, args_of, encode_op};
 use std::collections::{BTreeMap, BTreeSet};
 
+#[cfg(test)]
+mod tests;
+
 /// The most bytes that one MIGRATE transfers.
 const MOVED_BYTES_MAX: usize = 256 << 20;
 
@@ -412,18 +415,12 @@ impl Migrator<'_> {
     }
 
     fn end(&mut self, id: u64) {
-        let Some(migration) = self.migrations.active.remove(&id) else { return };
-        let args = args_of(&migration.args);
-        self.slow_log.record_reply(
-            self.connections,
-            self.env,
-            migration.ticket,
-            migration.ticket.since(),
-            migration.spec,
-            &args,
-        );
-        let reply = migration.failed.unwrap_or(Bytes::from_static(b"+OK\r\n"));
-        self.connections.reply(migration.ticket, &reply);
+        let Some(Migration { ticket, spec, args, failed, .. }) = self.migrations.active.remove(&id) else {
+            return;
+        };
+        let args = args_of(&args);
+        self.slow_log.record_reply(self.connections, self.env, ticket, ticket.since(), spec, &args);
+        self.connections.reply(ticket, failed.as_deref().unwrap_or(b"+OK\r\n"));
     }
 
     fn waiter(&self, id: u64, at: u32) -> Waiter {

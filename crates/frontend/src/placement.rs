@@ -6,15 +6,13 @@ use crate::catalog_change::{CatalogChanger, CatalogChanges};
 use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
 use crate::diagnostics::slowlog::SlowLog;
-use base::codec::Encode;
-use base::{GroupId, Index, NodeId};
+use base::{Index, NodeId};
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::settings::replication;
+use env::Env;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
-use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
-use shard::op::Op;
 use std::borrow::Cow;
 
 /// The placement changes in flight, which are checked again if another change is logged first.
@@ -137,10 +135,7 @@ impl Placer<'_> {
             first.push(change.clone());
             return Ok(CatalogCommand::AtEpoch { epoch: catalog.epoch(), commands: first });
         }
-        first.iter().for_each(|command| {
-            let io = &mut Io::new(self.env, self.connections);
-            self.raft.write(io, GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes()))
-        });
+        first.iter().for_each(|command| self.changer().submit(Waiter::None, command));
         Ok(change.clone())
     }
 

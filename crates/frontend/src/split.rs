@@ -151,3 +151,28 @@ fn is_routed_once(spec: &Spec) -> bool {
 fn hold_end(env: &Env, since: Time) -> Time {
     since + env.config().request_timeout * 3 / 5
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{Fixture, parse};
+    use base::{GroupId, slot_of};
+    use catalog::state::splits::OpenSplit;
+    use routing::SlotRange;
+
+    #[test]
+    fn a_split_holds_only_the_commands_on_its_slots_and_only_for_a_while() {
+        let (mut node, connection) = Fixture::new();
+        let slots = SlotRange { first: slot_of(b"moved"), last: slot_of(b"moved") };
+        assert!(node.frontend().hold_for_split(OpenSplit { parent: GroupId(1), child: GroupId(2), slots }));
+        let waits = |node: &mut Fixture, line| {
+            let (spec, args) = parse(line);
+            node.frontend().split_holder().must_wait(connection, spec, &args)
+        };
+        assert_eq!(
+            ["get other", "ping", "get moved"].map(|line| waits(&mut node, line)),
+            [false, false, true]
+        );
+        node.advance_ms(node.env.config().request_timeout.as_millis() as u64 * 3 / 5);
+        assert!(!waits(&mut node, "get moved"));
+    }
+}

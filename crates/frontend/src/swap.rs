@@ -15,7 +15,6 @@ use crate::connection::reply::{CommandResult, Reply};
 use crate::databases::check_database;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::operation_ids::OperationIds;
-use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, Time};
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
@@ -298,8 +297,7 @@ impl Swapper<'_> {
     }
 
     fn write_step(&mut self, waiter: Waiter, step: SwapStep) {
-        let io = &mut Io::new(self.env, self.connections);
-        self.raft.write(io, GroupId::META, waiter, &Op::Catalog(&CatalogCommand::Swap(step).to_bytes()));
+        self.changer().submit(waiter, &CatalogCommand::Swap(step));
     }
 
     /// Replies to the SWAPDB whose pairs the catalog has exchanged by `as_of`.
@@ -391,5 +389,32 @@ impl Swap {
     /// Whether the swap takes effect even without this node, once its transaction has reached a SWAPDB.
     fn is_decided(&self) -> bool {
         self.kind == Kind::Bound || self.committed > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Kind, Stage, Swap};
+    use crate::testing::{CLIENT, Fixture};
+    use base::{DatabaseIndex, GroupId};
+    use catalog::state::swaps::Pair;
+    use shard::errors::RequestError;
+
+    #[test]
+    fn an_unknown_outcome_reaches_the_client_only_once_the_swap_is_being_committed() {
+        let committing = Stage::Committing(Default::default());
+        for (stage, error) in [(Stage::Opening, RequestError::TimedOut), (committing, RequestError::Unknown)]
+        {
+            let (mut node, connection) = Fixture::new();
+            let ticket = node.connections.ticket(connection, None);
+            let swap = Swap::new(Kind::Alone, vec![Pair(DatabaseIndex(0), DatabaseIndex(1))], ticket.since());
+            node.state
+                .swaps
+                .by_client
+                .insert(CLIENT, Swap { request: Some((ticket, 1)), id: 7, stage, ..swap });
+            node.frontend().swapper().handle_reply(7, GroupId::META, Err(RequestError::Unknown));
+            assert_eq!(node.take_output().as_bytes(), error.to_resp().trim_ascii_end());
+            assert!(node.state.swaps.is_empty());
+        }
     }
 }

@@ -229,3 +229,23 @@ fn parse_deadline(now: Time, timeout: &[u8]) -> Result<Option<Time>, Cow<'static
     let timeout = u64::try_from(timeout).map_err(|_| "ERR timeout is negative")?;
     Ok((timeout > 0).then(|| now + Duration::from_millis(timeout)))
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Fixture;
+    use base::Duration;
+
+    #[test]
+    fn waitaof_reports_the_local_disk_only_if_the_sync_ends_in_time() {
+        for (sync_ms, reply) in [(9, "*2 :1 :0"), (10, "*2 :0 :0")] {
+            let (mut node, connection) = Fixture::new();
+            let (ticket, until) =
+                (node.connections.ticket(connection, None), node.env.now() + Duration::from_millis(10));
+            node.frontend().wait_commands().wait_for_local_sync(ticket, Some(until));
+            node.advance_ms(sync_ms);
+            node.frontend().wait_commands().tick_sync_waits();
+            node.frontend().wait_commands().handle_local_sync(ticket);
+            assert_eq!(node.take_output(), reply);
+        }
+    }
+}

@@ -14,8 +14,8 @@ use catalog::command::CatalogCommand;
 use command::categories::{Category, NAMES};
 use command::table::COMMANDS;
 use command::{Error, Spec};
+use env::Env;
 use env::request::ConnectionId;
-use env::{Env, Io};
 use multiraft::MultiRaft;
 use resp::Writer;
 use resp::number::parse_integer;
@@ -155,14 +155,7 @@ impl AclCommands<'_> {
         }
         let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
         if base::bug!(self.env.config().bugs.deluser_replies_early) {
-            let change = base::codec::Encode::to_bytes(&CatalogCommand::DeleteUsers { names });
-            let io = &mut Io::new(self.env, self.connections);
-            self.raft.write(
-                io,
-                base::GroupId::META,
-                env::request::Waiter::None,
-                &shard::op::Op::Catalog(&change),
-            );
+            self.changer().submit(env::request::Waiter::None, &CatalogCommand::DeleteUsers { names });
             self.reply(connection).with(|reply| reply.count(1));
             return Ok(());
         }

@@ -133,3 +133,22 @@ impl Frontend<'_> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{Fixture, parse};
+    use env::wire::broadcast::Kind;
+
+    #[test]
+    fn unsubscribe_without_names_confirms_each_channel_and_keeps_the_patterns() {
+        let (mut node, connection) = Fixture::new();
+        let (spec, _) = parse("unsubscribe");
+        node.frontend().subscribe_commands().subscribe(connection, spec, Kind::Channel, &[b"a"]);
+        node.frontend().subscribe_commands().subscribe(connection, spec, Kind::Pattern, &[b"p*"]);
+        node.take_output();
+        for confirmation in [">3 $11 unsubscribe $1 a :1", ">3 $11 unsubscribe _ :1"] {
+            node.frontend().subscribe_commands().unsubscribe(connection, spec, Kind::Channel, &[]);
+            assert_eq!(node.take_output(), confirmation);
+        }
+    }
+}

@@ -496,3 +496,23 @@ fn needs_admission(spec: &Spec) -> bool {
         || spec.id == id::EXEC
         || spec.is_publish()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Class, Reservation, Turn};
+    use crate::testing::{Fixture, parse};
+
+    #[test]
+    fn under_full_load_a_read_waits_but_a_ping_does_not() {
+        let ((mut node, connection), mut load) = (Fixture::new(), Reservation::default());
+        let admit = |node: &mut Fixture, line: &str| {
+            node.frontend().admitter().admit(connection, &mut Turn::default(), &parse(line).1, (9, 9))
+        };
+        assert!(admit(&mut node, "get k"));
+        node.connections.admission.budgets[Class::SmallCost].add(&mut load, u32::MAX.into());
+        assert_eq!([admit(&mut node, "ping"), admit(&mut node, "get k")], [true, false]);
+        assert!(node.is_suspended(connection) && !node.connections.admission.is_due());
+        node.connections.admission.budgets[Class::SmallCost].resize(&mut load, 0);
+        assert!(node.connections.admission.is_due());
+    }
+}

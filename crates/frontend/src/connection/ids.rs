@@ -5,6 +5,7 @@ use catalog::settings::failover::ClusterEmulation;
 use env::Env;
 use env::api::ClientId;
 use multiraft::MultiRaft;
+
 /// A cluster-wide client id is `node id * IDS_PER_NODE + the node's own id for the connection`.
 const IDS_PER_NODE: u64 = 1_000_000_000_000;
 

@@ -1,7 +1,7 @@
 //! A connection as clients see it: its line in CLIENT LIST, CLIENT INFO and ACL LOG.
 
 use super::Client;
-use crate::connection::ids::public_id;
+use super::ids::public_id;
 use crate::diagnostics::inspector::Inspector;
 use base::Time;
 use env::api::ClientId;

@@ -93,7 +93,7 @@ impl Pause {
     pub(crate) fn end_pause(&mut self, connections: &mut Connections, env: &Env, raft: &mut MultiRaft) {
         let now = env.now();
         raft.set_expiry_paused(false);
-        for id in std::mem::take(&mut *self).waiting {
+        for id in std::mem::take(self).waiting {
             let Some(connection) = connections.find(id) else { continue };
             if let Some(client) = connections.get(connection) {
                 // The pause doesn't count towards the command's latency or timeout.
@@ -118,5 +118,23 @@ fn may_replicate(raft: &MultiRaft, coordinator: &mut Coordinator, spec: &Spec, a
         Scope::Script if spec.is_readonly() => false,
         Scope::Script => coordinator.resolve_script(raft, spec, args).is_ok_and(|code| !code.is_read_only),
         _ => spec.is_write() || spec.is_publish() || spec.id == id::PFCOUNT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Pause;
+    use crate::testing::Fixture;
+
+    #[test]
+    fn overlapping_pauses_keep_the_later_end_and_the_stricter_mode() {
+        let ((mut node, _), mut pause) = (Fixture::new(), Pause::default());
+        pause.pause_clients(&node.env, &mut node.raft, 20, true);
+        pause.pause_clients(&node.env, &mut node.raft, 10, false);
+        for is_on in [true, false] {
+            node.advance_ms(10);
+            pause.tick(&mut node.connections, &node.env, &mut node.raft);
+            assert_eq!((pause.is_on(), pause.all), (is_on, is_on));
+        }
     }
 }

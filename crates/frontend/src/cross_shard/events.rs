@@ -34,14 +34,8 @@ impl Frontend<'_> {
                 if let (OccOwner::Client(ticket), Some(request)) = (owner, request)
                     && is_slow(self.env, self.env.now().since(since))
                 {
-                    self.state.slow_log.record_reply(
-                        self.connections,
-                        self.env,
-                        ticket,
-                        since,
-                        request.spec,
-                        &args_of(&request.args),
-                    );
+                    let (spec, args) = (request.spec, args_of(&request.args));
+                    self.state.slow_log.record_reply(self.connections, self.env, ticket, since, spec, &args);
                 }
                 self.handle_executed(owner, result);
             }

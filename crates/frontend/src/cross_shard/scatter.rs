@@ -534,15 +534,9 @@ impl Scatterer<'_> {
 
     /// Replies to the client. The slow log gets one entry for the command, however many pages it took.
     fn finish(&mut self, scatter: &Scatter, reply: &[u8]) {
-        self.slow_log.record_reply(
-            self.connections,
-            self.env,
-            scatter.ticket,
-            scatter.since(),
-            scatter.spec,
-            &args_of(&scatter.args),
-        );
-        self.flusher().reply_after_flush(scatter.ticket, scatter.spec, reply);
+        let (&Scatter { ticket, spec, .. }, args) = (scatter, args_of(&scatter.args));
+        self.slow_log.record_reply(self.connections, self.env, ticket, ticket.since(), spec, &args);
+        self.flusher().reply_after_flush(ticket, spec, reply);
     }
 
     /// Executes a command atomically on every shard, once for each of `databases`.

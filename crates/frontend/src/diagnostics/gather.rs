@@ -6,8 +6,8 @@
 //! its age. Peers' reports are spliced into the reply without being parsed.
 
 use super::key_counts::CountingCommand;
+use super::key_counts::key_report;
 use crate::connection::Connections;
-use crate::diagnostics::key_counts::key_report;
 use crate::frontend::Frontend;
 use base::{Duration, NodeId, Time};
 use bytes::Bytes;

@@ -4,7 +4,7 @@
 //! that the numbers cover the same keys as DBSIZE. Unlike DBSIZE, these commands take no locks and need no
 //! quorum.
 
-use crate::diagnostics::inspector::Inspector;
+use super::inspector::Inspector;
 use crate::frontend::Frontend;
 use base::codec::{Decode, Encode};
 use base::{DatabaseId, GroupId, Index, NodeId};

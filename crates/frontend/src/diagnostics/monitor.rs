@@ -214,6 +214,18 @@ pub(crate) fn quoted(arg: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{quoted, redacted, write_arguments};
+    use crate::testing::{Fixture, parse};
+
+    #[test]
+    fn a_monitor_sees_the_commands_of_other_clients_except_administrative_ones() {
+        let (mut node, monitor) = Fixture::new();
+        let other = node.connect(env::api::ClientId(2));
+        node.frontend().monitoring().add(monitor);
+        for (spec, args) in ["get k", "config get port"].map(parse) {
+            node.frontend().monitoring().feed(other, spec, &args);
+        }
+        assert_eq!(node.take_output(), r#"+OK +1000.000000 [0 127.0.0.1:1] "get" "k""#);
+    }
 
     #[test]
     fn non_printable_bytes_are_escaped() {

@@ -40,3 +40,24 @@ impl Diagnostics<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{Fixture, parse};
+    use base::Duration;
+
+    #[test]
+    fn a_sleeping_client_is_answered_after_its_delay_and_enters_the_slow_log() {
+        let (mut node, connection) = Fixture::new();
+        node.frontend().diagnostics().begin_sleep(
+            connection,
+            &parse("debug sleep 0.5").1,
+            Duration::from_millis(500),
+        );
+        for (reply, entries) in [("", 0), ("+OK", 1)] {
+            node.advance_ms(250);
+            node.frontend().diagnostics().tick_sleepers();
+            assert_eq!((node.take_output(), node.state.slow_log.len()), (reply.into(), entries));
+        }
+    }
+}

@@ -87,7 +87,6 @@ impl SlowLog {
         }
         let at_s = env.wall().0 / 1000;
         let args = shortened(&redacted(spec, args));
-
         let (id, address, name) = (client.id(), client.address().to_string(), client.name().to_vec());
         // Under DEBUG JOURNEY there is a fuller trace.
         let events = env.tracer().events(TraceKey::Client(id)).unwrap_or(events);
@@ -127,14 +126,8 @@ impl SlowLog {
         if let BroadcastRequest::Publish { sharded, channel, message } = request
             && let Some(spec) = command::by_id(if *sharded { id::SPUBLISH } else { id::PUBLISH })
         {
-            self.record_reply(
-                connections,
-                env,
-                ticket,
-                since,
-                spec,
-                &[spec.name.as_bytes(), channel, message],
-            );
+            let args = [spec.name.as_bytes(), channel, message];
+            self.record_reply(connections, env, ticket, since, spec, &args);
         }
     }
 }

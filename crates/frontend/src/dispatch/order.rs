@@ -2,10 +2,10 @@
 //! transaction, or waits for its connection's pending commands (`docs/decisions/0033-pipeline-order.md`).
 //! The invariant is stated with the connection's state, in `connection::client::order`.
 
+use super::route::must_wait_for_pipeline;
 use super::route::{Route, is_pipeline_barrier};
 use crate::catalog_sync::knows_script;
 use crate::connection::{Batch, Client, Connections};
-use crate::dispatch::route::must_wait_for_pipeline;
 use crate::frontend::Frontend;
 use base::database::EventClass;
 use base::{DatabaseIndex, GroupId};

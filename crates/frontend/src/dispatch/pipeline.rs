@@ -107,14 +107,8 @@ impl Frontend<'_> {
         let is_slow = is_slow(self.env, self.env.now().since(since));
         let record_if_slow = |this: &mut Self, ticket, command: Option<&[u8]>| {
             if is_slow && let Some(Ok(Op::Command(slow))) = command.map(|mut it| decode_op(&mut it)) {
-                this.state.slow_log.record_reply(
-                    this.connections,
-                    this.env,
-                    ticket,
-                    since,
-                    slow.spec,
-                    &slow.args,
-                );
+                let (spec, args) = (slow.spec, &slow.args);
+                this.state.slow_log.record_reply(this.connections, this.env, ticket, since, spec, args);
             }
         };
         pipeline.for_each_result(next_reply, |ticket, result| match result {

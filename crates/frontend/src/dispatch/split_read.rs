@@ -7,9 +7,9 @@
 //! prepared key is locked. So if no key is locked, the read sees each transaction on all its shards or on
 //! none.
 
+use super::read::ShardReader;
 use crate::connection::Client;
 use crate::connection::prefetch::prefetch_keys;
-use crate::dispatch::read::ShardReader;
 use coordinator::split::{Split, merge};
 use env::Io;
 use env::request::ConnectionId;

@@ -1,11 +1,11 @@
 //! An EXEC as one request of its connection's pipeline. Such a transaction has only commands on keys, plus
 //! either scripts or PUBLISH commands. It watches no keys, so the connection can go on while it is pending.
 
+use super::exec::exec_shortage;
 use super::plan::ExecPlan;
 use super::{KeptTransaction, QueuedCommands, ReplyPart};
 use crate::dispatch::route::route_command;
 use crate::frontend::Frontend;
-use crate::multi::exec::exec_shortage;
 use crate::pubsub::message_of;
 use base::DatabaseIndex;
 use command::Scope;

@@ -1,11 +1,11 @@
 //! Predicts the effects of a transaction's gateway commands, which need no shard, without running them.
 
 use super::conflicts::{Cause, Changes, Use, UsedKeys};
+use super::plan::Planner;
 use super::subscriptions::ChangedSubscriptions;
 use crate::connection::hello::Hello;
 use crate::databases::database_index_of;
 use crate::indexes::index_prefixes;
-use crate::multi::plan::Planner;
 use crate::scripts::dump::libraries_in_dump;
 use crate::swap::parse_swap;
 use base::database::EventClasses;

@@ -1,12 +1,12 @@
 //! EXEC: checks and submits a transaction.
 
+use super::advance::scripts_to_cache;
 use super::order::Ordered;
 use super::plan::{ExecPlan, exec_abort};
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
 use crate::connection::Connections;
 use crate::connection::oversized::NO_ROOM;
 use crate::frontend::Frontend;
-use crate::multi::advance::scripts_to_cache;
 use crate::tracking::Invalidator;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;

@@ -10,8 +10,8 @@ use super::QueuedCommands;
 use super::advance::counts_keys;
 use super::conflicts::{Cause, ScriptGuard, Use, refusal};
 use super::effects::Earlier;
+use super::plan::Planner;
 use crate::databases::database_index_of;
-use crate::multi::plan::Planner;
 use bytes::Bytes;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::state::swaps::Pair;
@@ -237,5 +237,30 @@ impl Ordered {
     fn end_swap_group(&mut self, earlier: &mut Earlier<'_>) {
         let first = std::mem::replace(&mut earlier.swap_group, self.pairs.len());
         self.swaps[first..].iter_mut().for_each(|(_, count)| *count = self.pairs.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::QueuedCommands;
+    use crate::testing::{Fixture, parse};
+    use bytes::Bytes;
+    use catalog::acl::permissions::Access;
+    use resp::Protocol;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_queued_hello_changes_the_protocol_of_the_later_commands_only() {
+        let (mut node, connection) = Fixture::new();
+        let catalog = catalog::Catalog::bootstrap(&node.env.config().initial_cluster(), 1, [0, 0]);
+        let (name, user) = catalog.users().first_key_value().expect("there is a default user");
+        let client = node.connections.get(connection).expect("it is open");
+        client.set_user(Arc::new(Access::new(name.clone(), user.clone())), true);
+        let commands = ["get k", "hello 2", "get k"]
+            .map(parse)
+            .map(|(spec, args)| (spec, args.into_iter().map(Bytes::copy_from_slice).collect()));
+        let queued = QueuedCommands { commands: commands.into(), ..QueuedCommands::default() };
+        let ordered = node.frontend().planner().check_order(connection, &queued).expect("nothing conflicts");
+        assert_eq!(ordered.protocols, [Protocol::Resp3, Protocol::Resp3, Protocol::Resp2]);
     }
 }

@@ -45,3 +45,18 @@ pub(crate) fn libraries_in_dump(
     }
     Ok(texts)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{LibraryRecord, dump_libraries, libraries_in_dump};
+
+    #[test]
+    fn a_dump_restores_its_sources_unless_it_is_damaged() {
+        let library =
+            |code: &'static str| LibraryRecord { name: code.into(), code: code.into(), functions: vec![] };
+        let mut dump = dump_libraries([library("one"), library("two")].iter());
+        assert_eq!(libraries_in_dump(&dump, None), Ok(vec!["one".into(), "two".into()]));
+        dump[3] ^= 1;
+        assert!(libraries_in_dump(&dump, None).is_err());
+    }
+}

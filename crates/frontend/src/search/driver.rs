@@ -151,14 +151,8 @@ impl Frontend<'_> {
                 }
             }
         };
-        self.state.slow_log.record_reply(
-            self.connections,
-            self.env,
-            ticket,
-            ticket.since(),
-            spec,
-            &args_of(args),
-        );
+        let (since, args) = (ticket.since(), args_of(args));
+        self.state.slow_log.record_reply(self.connections, self.env, ticket, since, spec, &args);
         self.connections.reply(ticket, &reply);
         self.with_searcher(|it| it.release_next(&search, reply.starts_with(b"-")));
     }

@@ -1,9 +1,9 @@
 //! The swap of a transaction, as EXEC sees it. EXEC calls `prepare_swap` before the commands on keys,
 //! `commit_swap` at each SWAPDB, and `release_swap` at the end.
 
+use super::abandoned::swap_receipt_shard;
 use super::{Kind, Stage, Swap, Swapper, Swaps};
 use crate::connection::Connections;
-use crate::swap::abandoned::swap_receipt_shard;
 use base::{DatabaseId, GroupId, MappingEpoch};
 use catalog::state::databases::{is_available, is_consistent};
 use catalog::state::swaps::Pair;

@@ -15,10 +15,12 @@
 use crate::connection::Connections;
 use crate::sync::{Exporter, ReplConf, rdb};
 use backlog::Backlog;
+
 pub(super) use backlog::ReplicationId;
 use base::{Duration, GroupId, Index, Time};
 use bytes::Bytes;
 use env::api::{ClientId, Level};
+
 pub(super) use follower::Address;
 use follower::{Follower, State};
 use keyspace::journal::Command;

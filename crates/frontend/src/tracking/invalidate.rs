@@ -387,3 +387,29 @@ impl Invalidator<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Tracker;
+    use crate::testing::{CLIENT, Fixture};
+    use env::api::ClientId;
+
+    #[test]
+    fn a_noloop_client_is_told_only_of_the_changes_of_others() {
+        let (mut node, _) = Fixture::new();
+        node.state.tracking.enable(CLIENT, Tracker { no_loop: true, ..Tracker::default() });
+        node.state.tracking.mark(CLIENT, b"k");
+        for (author, pushed) in [(Some(CLIENT), ""), (None, ">2 $10 invalidate *1 $1 k"), (None, "")] {
+            node.frontend().invalidator().invalidate_key(b"k", author);
+            assert_eq!(node.take_output(), pushed);
+        }
+    }
+
+    #[test]
+    fn a_client_learns_that_its_redirection_target_is_gone() {
+        let (mut node, _) = Fixture::new();
+        node.state.tracking.enable(CLIENT, Tracker { redirect: Some(ClientId(7)), ..Tracker::default() });
+        node.frontend().invalidator().invalidate(CLIENT, None);
+        assert_eq!(node.take_output(), ">2 $21 tracking-redir-broken :7");
+    }
+}

@@ -4,7 +4,7 @@ use crate::connection::{ClientOption, Connections};
 use crate::frontend::{Frontend, FrontendState};
 use available::Replicator;
 use backup::Backups;
-use base::{Duration, NodeId, Outbox, SessionId, Time, UnixMillis};
+use base::{Duration, GroupId, NodeId, Outbox, SessionId, Time, UnixMillis};
 use coordinator::Coordinator;
 use env::api::{ClientId, Config, Effect};
 use env::request::ConnectionId;
@@ -43,6 +43,7 @@ impl Fixture {
             connections,
             env,
         };
+        fixture.raft.ensure_group(&fixture.env, GroupId(1));
         let connection = fixture.connect(CLIENT);
         (fixture, connection)
     }

@@ -1,4 +1,4 @@
-//! Server commands: MEMORY, COMMAND, TIME and LOLWUT. The other server commands are passed on to their features.
+//! Server commands: MEMORY, COMMAND, TIME and LOLWUT. The other server commands go on to their features.
 
 use super::{CommandResult, lossy};
 use crate::frontend::Frontend;

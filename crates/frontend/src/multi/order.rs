@@ -72,7 +72,7 @@ impl Planner<'_> {
             if matches!(spec.scope, Scope::Connection | Scope::Node) {
                 has_effects = true;
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
-                earlier.subscriptions.record(&*self.subscriptions, client, spec, owned);
+                earlier.subscriptions.record(self.subscriptions, client, spec, owned);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args);

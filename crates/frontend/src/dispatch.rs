@@ -235,17 +235,9 @@ impl Frontend<'_> {
             self.record_rejected(connection, spec);
             return true;
         }
-        if !is_queued
-            && self.state.pause.is_on()
-            && self.state.pause.must_pause(
-                self.connections,
-                self.raft,
-                self.coordinator,
-                connection,
-                spec,
-                args,
-            )
-        {
+        let Self { state, connections, raft, coordinator, .. } = self;
+        let may_pause = !is_queued && state.pause.is_on();
+        if may_pause && state.pause.must_pause(connections, raft, coordinator, connection, spec, args) {
             // The command is counted when it is parsed again.
             self.env.counters_mut().commands -= 1;
             return false;

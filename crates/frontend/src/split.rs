@@ -63,7 +63,7 @@ impl SplitHolder<'_> {
 
     /// Lets the held commands go on.
     pub fn release(&mut self) {
-        let held = std::mem::take(&mut *self.split_hold).held;
+        let held = std::mem::take(self.split_hold).held;
         self.connections.resume_held(held.into_keys());
     }
 

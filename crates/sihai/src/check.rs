@@ -1,6 +1,8 @@
 //! `sihai check`: verifies the directories of a stopped node and prints a report.
 
 use crate::Exit;
+use client::human::plural;
+use client::out;
 use server::disk::{self, RealDisk};
 use server::host;
 use std::path::PathBuf;
@@ -10,7 +12,7 @@ use storage::check::{CheckReport, GroupReport};
 pub fn run(dirs: &[PathBuf]) -> Result<Exit, String> {
     let mut is_sound = check(dirs)?;
     for number in 2..=host::existing_engines(dirs) {
-        print!("\nEngine {number}. ");
+        out!("\nEngine {number}. ");
         is_sound &= check(&host::engine_dirs(dirs, number))?;
     }
     Ok(if is_sound { Exit::Success } else { Exit::Failure })
@@ -30,7 +32,7 @@ fn check(dirs: &[PathBuf]) -> Result<bool, String> {
     }
     let report =
         storage::check::check(dirs.iter().map(RealDisk::new).collect()).map_err(|error| error.to_string())?;
-    print!("{}", render(&report));
+    out!("{}", render(&report));
     Ok(report.is_sound())
 }
 
@@ -57,8 +59,11 @@ fn render(report: &CheckReport) -> String {
         lines.push(format!("degraded     {}", report.degraded.join(", ")));
     }
     lines.push(format!(
-        "log          {} segments, {} bytes, {} batches, {} records",
-        report.segments, report.log_bytes, report.batches, report.records
+        "log          {}, {} bytes, {}, {}",
+        plural(report.segments as u64, "segment"),
+        report.log_bytes,
+        plural(report.batches, "batch"),
+        plural(report.records, "record")
     ));
     lines.extend(report.groups.iter().map(|(group, found)| {
         // The local group holds local databases and this node's replica of the available ones. No other node
@@ -72,7 +77,9 @@ fn render(report: &CheckReport) -> String {
 fn render_group(group: &GroupReport) -> String {
     let mut text = format!("replica {}, term {}, ", group.replica, group.term.0);
     text += &match group.snapshot {
-        Some((index, chunks, bytes)) => format!("snapshot at {} ({chunks} chunks, {bytes} bytes), ", index.0),
+        Some((index, chunks, bytes)) => {
+            format!("snapshot at {} ({}, {bytes} bytes), ", index.0, plural(chunks as u64, "chunk"))
+        }
         None => "no snapshot, ".to_string(),
     };
     text += &match group.last >= group.first {

@@ -7,8 +7,9 @@ use crate::endpoint::Endpoint;
 use crate::query::{fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
 use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
-use client::human::{duration, printable};
+use client::human::{agreeing, duration, plural, printable};
 use client::retry::Failure;
+use client::{errln, out, outln};
 use resp::ErrorKind;
 use status::json::{Group, Node, Report};
 use std::collections::BTreeSet;
@@ -79,15 +80,15 @@ fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
     let report = fetch_report(address, credentials)?;
     let peers = fetch_peer_reports(&report, credentials);
     let report = &leaders_view(report, &peers);
-    print!("{}\n{}", crate::status::nodes(report, &peers), crate::status::zones(report));
+    out!("{}\n{}", crate::status::nodes(report, &peers), crate::status::zones(report));
     if let Some(primary) = report.primary {
-        println!("Sentinel clients are sent to node {primary}.");
+        outln!("Sentinel clients are sent to node {primary}.");
     }
     let is_growing = |group: &Group| {
         group.group > 0 && report.copies_wanted > 2 && group.copies.iter().any(|replica| !replica.voter)
     };
     if let Some(progress) = moves(report, |group| is_growing(group) || has_removed_voter(report, group)) {
-        println!("{}", printable(&progress));
+        outln!("{}", printable(&progress));
     }
     Ok(())
 }
@@ -126,7 +127,7 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
         Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
             _ if !report.draining => format!("node {id} hasn't begun to drain"),
             0 => format!("node {id} leads nothing, and waits for its clients to move"),
-            leads => format!("node {id} hands over {leads} leaderships"),
+            leads => format!("node {id} hands over {}", plural(leads as u64, "leadership")),
         }),
         Err(_) => is_listening(address).then(|| format!("node {id} answers its last commands")),
     };
@@ -135,8 +136,8 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
     wait.follow(|| {
         progress(id, &endpoint.address).or_else(|| siblings().find_map(|it| progress(it.id, &it.client)))
     })?;
-    println!("Node {id} is drained and has stopped. It is still a member.");
-    siblings().for_each(|other| println!("So has node {}, another engine of its process.", other.id));
+    outln!("Node {id} is drained and has stopped. It is still a member.");
+    siblings().for_each(|other| outln!("So has node {}, another engine of its process.", other.id));
     Ok(())
 }
 
@@ -167,7 +168,7 @@ impl Wait {
         let (mut last, mut changed_at, mut printed_at) = (String::new(), Instant::now(), Instant::now());
         while let Some(line) = progress() {
             if line != last || printed_at.elapsed() >= REMINDER_INTERVAL {
-                eprintln!("{}", printable(&line));
+                errln!("{}", printable(&line));
                 printed_at = Instant::now();
             }
             if line != last {
@@ -197,8 +198,10 @@ pub(crate) fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Opti
         }
     }
     let (count, all) = (moving.len(), report.groups.len());
-    (count > 0)
-        .then(|| format!("{count} of {all} groups still have a replica to move{}", String::from_iter(causes)))
+    let have = agreeing(count as u64, "has", "have");
+    (count > 0).then(|| {
+        format!("{count} of {all} groups still {have} a replica to move{}", String::from_iter(causes))
+    })
 }
 
 fn has_removed_voter(report: &Report, group: &Group) -> bool {

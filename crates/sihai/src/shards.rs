@@ -7,7 +7,8 @@ use crate::query::{fetch_leaders_view, gather_peer_reports, leaders_view};
 use catalog::state::splits::SHARDS_MAX;
 use clap::Subcommand;
 use client::connection::Credentials;
-use client::human::{self, grouped};
+use client::human::{self, grouped, plural};
+use client::{errln, out, outln};
 use status::json::{Group, Report};
 use std::time::{Duration, Instant};
 
@@ -64,8 +65,8 @@ fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
         ]
     };
     let head = ["SHARD", "SLOTS", "KEYS", "SIZE", "REQUESTS/S", "LEADER", "REPLICAS"];
-    print!("{}", human::table(head, by_slots(&report).into_iter().map(row)));
-    open_split(&report).into_iter().for_each(|parent| println!("Shard {parent} is being split."));
+    out!("{}", human::table(head, by_slots(&report).into_iter().map(row)));
+    open_split(&report).into_iter().for_each(|parent| outln!("Shard {parent} is being split."));
     Ok(())
 }
 
@@ -74,7 +75,8 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     let shards = by_slots(&report).len() + usize::from(open_split(&report).is_some());
     if count < shards {
         return Err(format!(
-            "the cluster has {shards} shards, and shards can't be merged. For fewer, restore a backup into a new cluster"
+            "the cluster has {}, and shards can't be merged. For fewer, restore a backup into a new cluster",
+            plural(shards as u64, "shard")
         ));
     }
     let mut refusal = None;
@@ -116,12 +118,12 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     })?;
     refusal.map_or(Ok(()), Err)?;
     let shards = by_slots(&report).len();
-    println!("The cluster has {shards} {}.", if shards == 1 { "shard" } else { "shards" });
+    outln!("The cluster has {}.", plural(shards as u64, "shard"));
     for node in report.nodes.iter().filter(|node| !node.me && !node.linked) {
-        eprintln!("node {} is down: the shards are spread further when it returns", node.id);
+        errln!("node {} is down: the shards are spread further when it returns", node.id);
     }
     if !report.auto_balance {
-        eprintln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
+        errln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
     }
     Ok(())
 }

@@ -4,7 +4,8 @@
 use crate::Exit;
 use crate::cli::{NodeArgs, Status};
 use crate::query::{fetch_json, gather_peer_reports, parse};
-use client::human::{bytes, duration, printable, table};
+use client::human::{bytes, duration, plural, printable, table};
+use client::{out, outln};
 use status::health::{Assessment, Health, PeerReports, silence_ms};
 use status::json::{Group, Report};
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
     let credentials = arguments.asked.credentials()?;
     let json = fetch_json(addr, &credentials)?;
     if arguments.json {
-        println!("{json}");
+        outln!("{json}");
     }
     let report = parse(addr, &json)?;
     let needs_others = arguments.check || !arguments.json;
@@ -25,7 +26,7 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
         if needs_others { gather_peer_reports(addr, &report, &credentials) } else { PeerReports::default() };
     let health = Assessment::of(&report, &peers).health;
     if !arguments.json {
-        print!("{}", render(report, &peers));
+        out!("{}", render(report, &peers));
     }
     Ok(match health {
         Health::Full if arguments.check && !arguments.allow_full => Exit::WithExceptions,
@@ -130,7 +131,8 @@ fn available(report: &Report) -> String {
         let percent = (fetched.min(all) * 100).checked_div(all).unwrap_or(100);
         let _ = writeln!(
             text,
-            "Available databases: fetching what this node has missed from {sources} nodes, {percent}% done"
+            "Available databases: fetching what this node has missed from {}, {percent}% done",
+            plural(sources as u64, "node")
         );
     }
     for lag in available.copies.iter().filter(|lag| lag.missing.is_some_and(|missing| missing > 0)) {
@@ -138,14 +140,13 @@ fn available(report: &Report) -> String {
             .age_ms
             .map(|age| format!(", the first {} old", duration(Duration::from_millis(age))))
             .unwrap_or_default();
-        let missing = lag.missing.unwrap_or_default();
+        let missing = plural(lag.missing.unwrap_or_default(), "change");
         // A node runs anti-entropy with one peer per second, so this figure may be out of date.
         let reported = lag
             .heard_ms
             .map(|reported| format!(", by what it said {} ago", duration(Duration::from_millis(reported))))
             .unwrap_or_default();
-        let _ =
-            writeln!(text, "Available databases: node {} lacks {missing} changes{age}{reported}", lag.node);
+        let _ = writeln!(text, "Available databases: node {} lacks {missing}{age}{reported}", lag.node);
     }
     if !text.is_empty() {
         text.push('\n');
@@ -163,7 +164,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
     }
     let rows = report.nodes.iter().map(|node| {
         let state = match (node.me, node.linked) {
-            (_, true) if node.serving == Some(false) => "up, not serving".to_string(),
+            (_, true) if !node.serving => "up, not serving".to_string(),
             (true, _) => "up (asked)".to_string(),
             (false, true) => "up".to_string(),
             (false, false) => {
@@ -174,8 +175,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
         let lag = match lags.get(&node.id).copied().flatten() {
             None => "?".to_string(),
             Some(0) => "none".to_string(),
-            Some(1) => "1 entry".to_string(),
-            Some(lag) => format!("{lag} entries"),
+            Some(lag) => plural(lag, "entry"),
         };
         let clock = node.clock_ahead_ms.map_or("-".to_string(), |ahead| format!("{ahead:+} ms"));
         let (leads, copies) = (node.leads.to_string(), node.copies.to_string());

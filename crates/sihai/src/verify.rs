@@ -7,8 +7,9 @@ use crate::gateways::Gateways;
 use crate::progress::Progress;
 use crate::query;
 use client::connection::{Connection, Credentials};
-use client::human::{self, printable};
+use client::human::{self, plural, printable};
 use client::retry::{Failure, retry};
+use client::{errln, outln};
 use resp::Frame;
 use status::json::Report;
 use std::time::{Duration, Instant};
@@ -38,7 +39,8 @@ pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
             break (comparison, report);
         }
         let (shards, keys) = (comparison.shards, human::keys(comparison.keys));
-        progress.show_waiting(&format!("compared {shards} of {} shards, {keys}", report.shards));
+        progress
+            .show_waiting(&format!("compared {shards} of {}, {keys}", plural(report.shards.into(), "shard")));
         if last.replace(comparison.clone()) != Some(comparison) {
             changed_at = Instant::now();
         } else if changed_at.elapsed() > STALL_TIMEOUT {
@@ -48,16 +50,18 @@ pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
         std::thread::sleep(POLL_INTERVAL);
     };
     progress.end();
-    comparison.omissions.iter().for_each(|omission| eprintln!("NOT compared: {}", printable(omission)));
-    comparison.differences.iter().for_each(|difference| println!("{}", printable(difference)));
+    comparison.omissions.iter().for_each(|omission| errln!("NOT compared: {}", printable(omission)));
+    comparison.differences.iter().for_each(|difference| outln!("{}", printable(difference)));
     let keys = human::keys(comparison.keys);
     match (comparison.differences.is_empty(), comparison.omissions.is_empty()) {
         (false, _) => return Err(format!("replicas differ. {ADVICE}")),
         _ if report.copies_wanted == 1 => {
-            println!("Each shard has one replica, so there is nothing to compare.")
+            outln!("Each shard has one replica, so there is nothing to compare.")
         }
-        (true, true) => println!("All replicas of {} shards are equal: {keys}.", report.shards),
-        (true, false) => println!("The replicas that have answered are equal: {keys}."),
+        (true, true) => {
+            outln!("All replicas of {} are equal: {keys}.", plural(report.shards.into(), "shard"))
+        }
+        (true, false) => outln!("The replicas that have answered are equal: {keys}."),
     }
     Ok(Exit::complete_if(comparison.omissions.is_empty()))
 }

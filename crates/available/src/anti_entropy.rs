@@ -95,7 +95,9 @@ impl Replicator {
         if self.repair.lacks_room {
             return false;
         }
-        let Some(allowed) = raft.repair_allowance(env, self.repair.staged_bytes) else { return true };
+        let Some(allowed) = raft.memory().repair_allowance(env, self.repair.staged_bytes) else {
+            return true;
+        };
         let parts = local_machine(raft).and_then(|machine| machine.crdt_parts());
         let growth = parts.and_then(|(store, keyspace)| store.estimate_growth(range, bytes, keyspace));
         let repair = &mut self.repair;
@@ -130,7 +132,7 @@ impl Replicator {
                 self.repair.awaited = None;
             }
         }
-        raft.report_repair(self.repair.staged_bytes, self.repair.is_paused());
+        raft.memory_mut().report_repair(self.repair.staged_bytes, self.repair.is_paused());
         self.tick_rest(env, raft);
     }
 
@@ -173,7 +175,7 @@ impl Replicator {
 
     /// Merges the next staged range. After the last range, handles the deferred repair messages.
     pub fn advance_repair_commit(&mut self, io: &mut Io, raft: &mut MultiRaft) {
-        raft.resume_local_apply(io);
+        raft.local_group().resume_apply(io);
         if !self.repair.deferred.is_empty() && !self.is_committing_repair(raft) {
             for (from, message) in std::mem::take(&mut self.repair.deferred) {
                 self.handle_gossip(io.env, raft, from, message);
@@ -207,7 +209,7 @@ impl Replicator {
         let is_due = is_repairing && self.repair.commit_at <= now && !io.env.disk().is_full();
         if is_due && raft.is_serving(raft.view().local_group) && !self.is_committing_repair(raft) {
             self.repair.commit_at = now + COMMIT_RETRY_INTERVAL;
-            raft.commit_local_repair(io);
+            raft.local_group().commit_repair(io);
         }
     }
 }

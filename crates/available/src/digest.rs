@@ -45,7 +45,7 @@ impl Replicator {
         let stats = store.stats();
         let (mut values, local) = (BTreeMap::new(), replica.group());
         for id in metadata.database_ids().into_iter().filter(|id| is_available(*id)) {
-            raft.read_database(local, id, |database| add_values(&mut values, id, database));
+            raft.peeker().read_database(local, id, |database| add_values(&mut values, id, database));
         }
         Some(AvailableDigest { state, values, stats })
     }

@@ -87,7 +87,7 @@ impl Replicator {
     /// Attributes writes to `origin` from the next entry on. Expiry and eviction are writes too, and are
     /// paused until `paused_until`.
     fn switch_origin(&mut self, io: &mut Io, raft: &mut MultiRaft, origin: Origin, paused_until: Time) {
-        raft.pause_local_removals(io, paused_until);
+        raft.local_group().pause_removals(io, paused_until);
         self.retirement = RetirementPhase::waiting(io.env.now(), io.env.config());
         propose_crdt_op(io, raft, &CrdtOp::Begin(origin));
     }
@@ -95,6 +95,6 @@ impl Replicator {
 
 /// Whether some member is on another host, so that it wouldn't be restored together with this node.
 fn can_number_incarnation(env: &Env, raft: &MultiRaft) -> bool {
-    let is_elsewhere = |node: &NodeId| raft.host_of(*node) != raft.host_of(env.me());
+    let is_elsewhere = |node: &NodeId| raft.replicas().host_of(*node) != raft.replicas().host_of(env.me());
     raft.view().gossip_members.iter().any(is_elsewhere)
 }

@@ -33,5 +33,5 @@ pub(crate) fn try_propose_crdt_op(io: &mut Io, raft: &mut MultiRaft, op: &CrdtOp
 
 /// Proposes a CRDT operation that must not be skipped, even if the disk is full.
 pub(crate) fn propose_crdt_op(io: &mut Io, raft: &mut MultiRaft, op: &CrdtOp) {
-    raft.write_local_group(io, &Op::Crdt(&op.to_bytes()));
+    raft.local_group().write(io, &Op::Crdt(&op.to_bytes()));
 }

@@ -146,7 +146,7 @@ impl Replicator {
         {
             base::mark!("local_group_time_rewound");
             let step_s = agreed.until(replica.machine().time()) / 1000;
-            raft.rewind_local_group(io, agreed);
+            raft.local_group().rewind(io, agreed);
             let reason = format!("their time had run ahead of most clocks, and was set back by {step_s} s");
             return io.env.log(Level::Warn, format!("available and local databases: {reason}"));
         }
@@ -154,7 +154,7 @@ impl Replicator {
         if replica.is_idle() {
             self.delivered = Delivered { bytes: available.received_bytes(), through_last_range: 0 };
         }
-        let events = raft.take_crdt_events();
+        let events = raft.local_group().take_crdt_events();
         self.feed_gossip(io, raft, events);
     }
 

@@ -185,7 +185,7 @@ impl Full {
             (self.requested, self.progress_at) = (self.next, now);
         }
         while self.requested < source.chunks.unwrap_or(0).min(self.next + WINDOW) {
-            cx.raft.request_chunk(cx.io.env, source.node, source.chunk(self.requested));
+            multiraft::request_chunk(cx.io.env, source.node, source.chunk(self.requested));
             self.requested += 1;
         }
         Ok(())

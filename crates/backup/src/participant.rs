@@ -129,7 +129,7 @@ impl Participant {
         self.stage = Stage::Idle;
         cx.raft.resume_paused(cx.io);
         for (group, id) in std::mem::take(&mut self.groups).into_iter().filter(|_| self.has_snapshots) {
-            cx.raft.unpin_snapshot(cx.io.env, group, id);
+            cx.raft.snapshots_of(group).into_iter().for_each(|mut it| it.unpin(cx.io.env, id));
         }
     }
 }
@@ -146,10 +146,10 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
             && !awaits_swap(cx, replica)
             && (local || replica.group() != local_group)
     };
-    let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();
-    let (mut held, has_room) = (Vec::new(), cx.raft.has_room_for_pins(cx.io.env));
+    let groups: Vec<GroupId> = cx.raft.replicas().iter().filter(takes_part).map(Replica::group).collect();
+    let (mut held, has_room) = (Vec::new(), cx.raft.disk().has_room_for_pins(cx.io.env));
     for group in groups {
-        if snapshots && !cx.raft.begin_pinned_snapshot(cx.io.env, group) {
+        if snapshots && !cx.raft.snapshots_of(group).is_some_and(|mut it| it.begin_pinned(cx.io.env)) {
             continue;
         }
         let Some(replica) = cx.raft.replica(group) else { continue };

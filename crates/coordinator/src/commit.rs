@@ -303,10 +303,10 @@ impl Coordinator {
         let read_only = matches!(kind, CommitKind::Read | CommitKind::TakeOver { writes: false, .. });
         let persistent = !read_only && self.is_blocking_commit(&owner);
         let ticket = self.begin_commit(io.env, owner, 0);
-        let awaits_apply = kind != CommitKind::Read && (raft.is_tracking() || is_flush);
+        let awaits_apply = kind != CommitKind::Read && (raft.observers().is_tracking() || is_flush);
         // A follower that knows of the locks forwards the client's next read at once.
         if awaits_apply || !read_only && raft.has_follower_reads(io.env) {
-            raft.subscribe_to_commits(io.env);
+            raft.observers_mut().subscribe_to_commits(io.env);
         }
         if let Some(commit) = self.commits.pending.get_mut(&ticket) {
             (commit.awaits_apply, commit.read_only) = (awaits_apply, read_only);
@@ -342,7 +342,7 @@ impl Coordinator {
         since: Time,
     ) -> Option<RequestError> {
         let is_late = since + env.config().request_timeout <= env.now();
-        let leaderless = groups.find(|group| raft.lacks_majority(env, *group));
+        let leaderless = groups.find(|group| raft.leaders().lacks_majority(env, *group));
         leaderless.map(RequestError::NoQuorum).or_else(|| is_late.then_some(RequestError::TimedOut))
     }
 

@@ -128,7 +128,7 @@ impl Coordinator {
         let led: Vec<GroupId> = groups.filter(|group| raft.is_serving(*group)).collect();
         led.iter().for_each(|group| self.propose_fences(io, raft, *group));
         self.refresh_tasks(io.env, raft, &led);
-        if !raft.is_stopping() {
+        if !raft.service().is_stopping() {
             self.poll_finisher(io, raft);
             self.start_next_page(io, raft);
         }

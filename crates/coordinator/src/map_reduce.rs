@@ -38,7 +38,7 @@ pub(crate) fn check_room_for_results(
     raft: &MultiRaft,
     needed_bytes: usize,
 ) -> Result<(), RequestError> {
-    check_request_bytes(raft.least_allowance(env), needed_bytes).map_err(RequestError::of_overdraft)
+    check_request_bytes(raft.memory().least_allowance(env), needed_bytes).map_err(RequestError::of_overdraft)
 }
 
 /// This node's map-reduce state.
@@ -151,7 +151,7 @@ impl Coordinator {
             let leader = raft.leader_of(io.env, group);
             let waited = now.since(shard.since);
             match (leader, shard.requested) {
-                (None, _) if raft.lacks_majority(io.env, group) => {
+                (None, _) if raft.leaders().lacks_majority(io.env, group) => {
                     return self.finish_map_reduce(io, id, &RequestError::NoQuorum(group).to_resp());
                 }
                 // A leader enforces the request timeout itself, so after twice the timeout no result will

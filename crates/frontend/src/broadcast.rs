@@ -96,7 +96,7 @@ impl Broadcasts {
 
     /// Responds to the deferred `CatalogApplied` requests that the local catalog now satisfies.
     pub(crate) fn ack_catalog_applied(&mut self, env: &mut Env, raft: &MultiRaft) {
-        let known = raft.view_as_of();
+        let known = raft.view().as_of;
         for (_, node, id, _) in self.deferred.extract_if(.., |(index, ..)| *index <= known) {
             env.send(node, &PeerMessage::BroadcastReply { id, response: BroadcastResponse::default() });
         }

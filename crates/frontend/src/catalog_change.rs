@@ -112,7 +112,7 @@ impl CatalogChanger<'_> {
         reply: Option<Bytes>,
     ) {
         let (encoded, bytes_max) =
-            (command.to_bytes(), self.raft.least_allowance(self.env).map(request_bytes_max));
+            (command.to_bytes(), self.raft.memory().least_allowance(self.env).map(request_bytes_max));
         if let Some((catalog, bytes_max)) = self.raft.catalog().zip(bytes_max)
             && !self.catalog_changes.size.admit(catalog, command, encoded.len(), bytes_max)
         {
@@ -196,7 +196,7 @@ impl CatalogChanger<'_> {
             return;
         }
         let (now, timeout, known) =
-            (self.env.now(), self.env.config().request_timeout, self.raft.view_as_of());
+            (self.env.now(), self.env.config().request_timeout, self.raft.view().as_of);
         let mut replies = Vec::new();
         for DropWaiter { ticket, id, as_of, reply } in std::mem::take(&mut self.catalog_changes.drop_waiters)
         {
@@ -309,7 +309,7 @@ impl Frontend<'_> {
         if self.state.catalog_changes.committed.is_empty() {
             return;
         }
-        let (now, known) = (self.env.now(), self.raft.view_as_of());
+        let (now, known) = (self.env.now(), self.raft.view().as_of);
         let ready: Vec<CommittedChange> = self
             .state
             .catalog_changes
@@ -338,7 +338,7 @@ impl Frontend<'_> {
             let error = b"-TRYAGAIN not executed: another command has just changed the index; retry\r\n";
             return self.changer().finish(ticket, error);
         };
-        if self.raft.view_as_of() < as_of {
+        if self.raft.view().as_of < as_of {
             return self.state.catalog_changes.overtaken.push((ticket, as_of));
         }
         match self.change_of_index(ticket.connection(), index, spec, &shard::op::args_of(&args)) {

@@ -91,7 +91,7 @@ impl CatalogBarrier<'_> {
     fn probe_mapping(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let view = self.raft.view();
         let mut keys = (0..PROBE_KEYS).map(u16::to_be_bytes).map(|key| (key, view.slots.group_of_key(&key)));
-        let served = keys.find(|(_, group)| !self.raft.lacks_majority(self.env, *group));
+        let served = keys.find(|(_, group)| !self.raft.leaders().lacks_majority(self.env, *group));
         let Some(((key, group), client)) = served.zip(self.connections.at(connection)) else { return false };
         let queued = client.transaction.commands().iter();
         let watched = queued
@@ -158,7 +158,7 @@ impl CatalogBarrier<'_> {
                     _ if lacks_index => INDEX_UNCONFIRMED,
                     CatalogSync::TimedOut if spec.container() == id::JOB || needs_current => CATALOG_LAGS,
                     _ if !needs_current && !lacks_database => return Ok(false),
-                    _ if self.raft.lacks_majority(self.env, GroupId::META) => {
+                    _ if self.raft.leaders().lacks_majority(self.env, GroupId::META) => {
                         return Err(RequestError::NoQuorum(GroupId::META).to_resp());
                     }
                     _ => return Err(RequestError::TimedOut.to_resp()),
@@ -168,7 +168,7 @@ impl CatalogBarrier<'_> {
             Some(_) => {}
             None if knows
                 && !lacks_database
-                && self.raft.lacks_majority(self.env, GroupId::META)
+                && self.raft.leaders().lacks_majority(self.env, GroupId::META)
                 && self.probe_mapping(connection, spec, args) => {}
             None => {
                 base::mark!("catalog_sync_started");
@@ -203,7 +203,7 @@ impl CatalogBarrier<'_> {
             // a read must still work. A selection by name is always confirmed, because it outlasts its
             // command.
             named.is_some_and(is_consistent)
-                || takes_number && !self.raft.lacks_majority(self.env, GroupId::META)
+                || takes_number && !self.raft.leaders().lacks_majority(self.env, GroupId::META)
         };
         // A transaction that has opened a swap has the current mapping.
         client.transaction.runs_any(spec, args, needs_current) && !self.swaps.has_swap(client.id())

@@ -42,7 +42,7 @@ pub(crate) fn check_database(
     if raft.database(index).is_some() {
         Ok(index)
     } else if has_database(raft, index) {
-        Err(raft.missing_database_error(index))
+        Err(raft.replicas().missing_database_error(index))
     } else {
         Err(command::Error::DatabaseIndex.text().into_owned().into())
     }
@@ -76,7 +76,7 @@ pub(crate) fn invocation_in<'a>(
 ) -> Result<Invocation<'a>, Cow<'static, str>> {
     let error_text = |error: command::Error| Cow::Owned(error.text().into_owned());
     let Some(database) = raft.database(index) else {
-        return Err(raft.missing_database_error(index));
+        return Err(raft.replicas().missing_database_error(index));
     };
     let target = match spec.target(args).map_err(error_text)? {
         None => None,

@@ -417,7 +417,7 @@ impl Frontend<'_> {
         }
         if spec.is_write() {
             self.submit_write(connection, group, &Op::Command(invocation));
-            if self.raft.is_tracking() {
+            if self.raft.observers().is_tracking() {
                 let observed = self.state.tracking.observes_changes(self.raft, group);
                 self.invalidator().track_write(connection, observed, spec, args);
             }

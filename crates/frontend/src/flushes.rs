@@ -142,7 +142,7 @@ pub(crate) fn indexes_flushed_by_script(
     if flushed.is_empty() {
         return None;
     }
-    let has_majority = !raft.lacks_majority(env, GroupId::META);
+    let has_majority = !raft.leaders().lacks_majority(env, GroupId::META);
     clearing(flushed.iter().copied().filter(|it| has_majority || may_have_indexes(raft, *it)))
 }
 

@@ -229,6 +229,7 @@ impl<'a> Frontend<'a> {
         let mut limits = self.env.config().output_limits;
         if let Some(allowance) = self
             .raft
+            .memory()
             .allowance(self.env)
             .filter(|it| !(1..it.work_bytes).contains(&limits.replica.hard_bytes))
         {

@@ -46,13 +46,13 @@ pub(crate) fn index_prefixes<'a>(
     name: &[u8],
 ) -> Option<&'a [Vec<u8>]> {
     let (_, record) = index_table(raft).ok()?.find(database, name)?;
-    Some(raft.index_definition(record.id)?.schema.prefixes())
+    Some(raft.indexes().definition(record.id)?.schema.prefixes())
 }
 
 /// The catalog's search indexes. Fails while this node is replacing a lost catalog replica.
 pub(crate) fn index_table(raft: &MultiRaft) -> Result<&IndexTable, &'static str> {
     let machine = raft.replica(GroupId::META).map(|meta| meta.machine());
-    let current = machine.filter(|machine| machine.applied() >= raft.view_as_of());
+    let current = machine.filter(|machine| machine.applied() >= raft.view().as_of);
     current.and_then(|machine| machine.catalog()).map(|catalog| catalog.indexes()).ok_or(INDEX_UNCONFIRMED)
 }
 
@@ -62,6 +62,6 @@ pub(crate) fn searchable_database(
     spec: &Spec,
     args: &[&[u8]],
 ) -> Result<DatabaseId, Rejection> {
-    let database = raft.database(index).ok_or_else(|| raft.missing_database_error(index))?;
+    let database = raft.database(index).ok_or_else(|| raft.replicas().missing_database_error(index))?;
     catalog::modes::rejection(database, spec, args).map_or(Ok(database), |error| Err(error.into()))
 }

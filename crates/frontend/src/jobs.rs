@@ -147,14 +147,14 @@ impl JobCommands<'_> {
     /// Answers the waiting clients, if the catalog has changed.
     #[inline]
     pub(crate) fn poll(&mut self) {
-        if !self.job_waiters.waiters.is_empty() && self.job_waiters.checked != self.raft.view_as_of() {
+        if !self.job_waiters.waiters.is_empty() && self.job_waiters.checked != self.raft.view().as_of {
             self.tick();
         }
     }
 
     /// Answers the clients whose job has stopped or whose time is up, and forgets disconnected clients.
     pub(crate) fn tick(&mut self) {
-        self.job_waiters.checked = self.raft.view_as_of();
+        self.job_waiters.checked = self.raft.view().as_of;
         for waiter in std::mem::take(&mut self.job_waiters.waiters) {
             match reply_for(self.env, self.raft, &waiter) {
                 Some(reply) => self.changer().finish(waiter.ticket, &reply),
@@ -189,7 +189,7 @@ fn reply_for(env: &Env, raft: &MultiRaft, waiter: &JobWaiter) -> Option<Vec<u8>>
     let mut to = Writer::new(&mut reply, resp::Protocol::Resp2);
     match (waiter.stop, job) {
         // A job leaves a stopping phase only after all fences are logged, even if it was resumed since.
-        (Some(as_of), _) if as_of <= raft.view_as_of() && job.is_none_or(|job| !job.phase.is_stopping()) => {
+        (Some(as_of), _) if as_of <= raft.view().as_of && job.is_none_or(|job| !job.phase.is_stopping()) => {
             to.ok()
         }
         (Some(_), _) if is_late => to.error(

@@ -240,8 +240,10 @@ impl Migrator<'_> {
         let migrate = Migrate::parse(args).map_err(|error| error.text().into_owned())?;
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let index = client.database();
-        let database =
-            self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
+        let database = self
+            .raft
+            .database(index)
+            .ok_or_else(|| self.raft.replicas().missing_database_error(index).into_owned())?;
         if self.migrations.active.len() >= MIGRATIONS_MAX {
             return Err(format!(
                 "TRYAGAIN not executed: {MIGRATIONS_MAX} migrations are in progress on this node (migrations-max); retry"
@@ -330,7 +332,7 @@ impl Migrator<'_> {
     pub fn handle_reply(&mut self, id: u64, at: u32, reply: Result<Bytes, RequestError>) {
         let Some(migration) = self.migrations.active.get_mut(&id) else { return };
 
-        migration.record_reply(at, reply, |bytes| self.raft.check_reply_size(self.env, bytes));
+        migration.record_reply(at, reply, |bytes| self.raft.memory().check_reply_size(self.env, bytes));
         if migration.pending == 0 {
             self.advance(id);
         }

@@ -287,8 +287,8 @@ impl Frontend<'_> {
             queued.selects_available = true;
         }
         // Only this node's memory is checked here. EXEC detects a shortage on other nodes.
-        self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let full = self.raft.is_out_of_memory()
+        self.raft.evictor().free_memory(&mut Io::new(self.env, self.connections));
+        let full = self.raft.memory_view().is_out_of_memory()
             && (spec.flags.has(command::Flags::DENYOOM)
                 || spec.scope == Scope::Script
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));

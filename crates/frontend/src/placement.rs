@@ -66,7 +66,7 @@ impl Placer<'_> {
         for (ticket, change, as_of) in std::mem::take(&mut self.placement_changes.overtaken) {
             if self.env.now().since(ticket.since()) >= self.env.config().request_timeout {
                 self.changer().finish(ticket, &RequestError::Interrupted.to_resp());
-            } else if self.raft.view_as_of() < as_of {
+            } else if self.raft.view().as_of < as_of {
                 self.placement_changes.overtaken.push((ticket, change, as_of));
             } else {
                 match self.prepare_placement(&change, false) {
@@ -88,7 +88,7 @@ impl Placer<'_> {
         overcommits: bool,
     ) -> Result<CatalogCommand, Cow<'static, str>> {
         // A node that is cut off, or whose peers don't serve yet, can't tell which members are down or full.
-        let can_judge = self.raft.outage().is_none() && !self.env.awaits_upgrade();
+        let can_judge = self.raft.service().outage().is_none() && !self.env.awaits_upgrade();
         let Some(catalog) = self.raft.catalog().filter(|_| can_judge) else {
             return Ok(change.clone());
         };
@@ -102,19 +102,19 @@ impl Placer<'_> {
         {
             return Ok(if must_fit { catalog.at_this_epoch(change.clone()) } else { change.clone() });
         }
-        let is_down = |node: &NodeId| !self.raft.serves_clients(self.env, *node);
+        let is_down = |node: &NodeId| !self.raft.service().serves_clients(self.env, *node);
         // Hosts that are down get no new replica, and are the first to give up a replica.
         let mut hosts = Vec::from_iter(catalog.hosts().engines.into_keys().filter(is_down));
         hosts.retain(|host| Some(*host) != leaving && !matches!(change, CatalogCommand::MoveReplica(_)));
 
         let mut first = Vec::from_iter((!hosts.is_empty()).then_some(CatalogCommand::MarkDead { hosts }));
         let shortage = |first: &[CatalogCommand]| {
-            self.raft.shortage_after(self.env, &[first, std::slice::from_ref(change)].concat())
+            self.raft.memory_view().shortage_after(self.env, &[first, std::slice::from_ref(change)].concat())
         };
         if let Some(node) = leaving.filter(|_| catalog.is_weighted() && shortage(&first).is_some()) {
             let mut marked = catalog.clone();
             first.iter().for_each(|command| drop(marked.apply(command.clone())));
-            let moves = self.raft.forecast(self.env, &marked).moves_off(&marked, node);
+            let moves = self.raft.memory_view().forecast(self.env, &marked).moves_off(&marked, node);
             first.extend(moves.into_iter().map(CatalogCommand::MoveReplica));
         }
         if let Some(figures) = shortage(&first).filter(|_| must_fit) {

@@ -85,14 +85,14 @@ impl Frontend<'_> {
     /// again.
     #[inline]
     pub(crate) fn must_wait_to_publish(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        if self.raft.may_publish() || !spec.is_publish() && spec.scope != Scope::Script {
+        if self.raft.identity().may_publish() || !spec.is_publish() && spec.scope != Scope::Script {
             return false;
         }
-        self.raft.end_silence(self.env);
+        self.raft.begin_publishing(self.env);
         let Some(client) = self.connections.get(connection) else { return false };
         // Don't wait for a disk that hangs: pub/sub must work without a disk.
-        let waits =
-            !self.raft.may_publish() && self.env.disk().is_responsive(self.env.now(), MESSAGE_TIMEOUT / 5);
+        let waits = !self.raft.identity().may_publish()
+            && self.env.disk().is_responsive(self.env.now(), MESSAGE_TIMEOUT / 5);
         if waits {
             client.hold();
             self.state.streams.held.insert(client.id());
@@ -118,7 +118,7 @@ impl Frontend<'_> {
             env,
             view,
             started,
-            silent_since: raft.silent_since(),
+            silent_since: raft.identity().silent_since(),
             events,
         };
         let result = act(&mut pubsub);
@@ -135,8 +135,8 @@ impl Frontend<'_> {
 
     /// Publishes the collected keyspace events.
     pub fn publish_events(&mut self) {
-        let classes = self.raft.event_classes();
-        for event in self.raft.take_keyspace_events() {
+        let (classes, epoch) = (self.raft.observers().event_classes(), self.raft.view().swaps.epoch());
+        for event in self.raft.observers_mut().take_keyspace_events(epoch) {
             self.with_pubsub(|it| it.publish_keyspace_event(classes, &event));
         }
         if self.raft.take_lost_events() {

@@ -149,7 +149,7 @@ impl ScriptLoader<'_> {
         let is_next = self.env.config().memory_cap_bytes.is_none() || pending.len() == waiting.len();
         let Some(mut task) = waiting.pop_front_if(|_| is_next) else { return };
         if let Work::Check { allowance, .. } | Work::Load { allowance, .. } = &mut task.work {
-            *allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
+            *allowance = self.raft.memory().fit_to_resident(self.env, self.raft.memory().allowance(self.env));
         }
         self.env.emit(Effect::ScriptTask(Box::new(task)));
     }
@@ -230,8 +230,8 @@ pub(crate) fn check_library_memory(
     env: &mut Env,
     raft: &mut MultiRaft,
 ) -> Result<(), std::borrow::Cow<'static, str>> {
-    raft.free_memory(&mut Io::new(env, connections));
-    if raft.is_out_of_memory() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
+    raft.evictor().free_memory(&mut Io::new(env, connections));
+    if raft.memory_view().is_out_of_memory() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
 }
 
 /// The size of the code that a task checks or loads.

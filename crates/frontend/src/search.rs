@@ -144,7 +144,7 @@ impl Frontend<'_> {
             id::FT_DROPINDEX => UNKNOWN_INDEX_TO_DROP.into(),
             _ => unknown_index(&shown(written)),
         })?;
-        let definition = self.raft.index_definition(record.id).cloned();
+        let definition = self.raft.indexes().definition(record.id).cloned();
         let (name, definition) = (
             name.clone(),
             definition

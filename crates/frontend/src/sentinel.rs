@@ -102,7 +102,7 @@ impl Frontend<'_> {
             "replicas" | "slaves" => self.reply(connection).with(|reply| sentinel::replicas(status, reply)),
             "sentinels" => self.reply(connection).with(|reply| sentinel::sentinels(status, port, reply)),
             "ckquorum" => {
-                let is_cut_off = self.raft.is_cut_off(self.env);
+                let is_cut_off = self.raft.service().is_cut_off(self.env);
                 self.reply(connection).with(|reply| sentinel::check_quorum(status, is_cut_off, reply))
             }
             "myid" => self.reply(connection).with(|reply| sentinel::id(status, reply)),
@@ -113,7 +113,8 @@ impl Frontend<'_> {
 
     /// Tells this node's subscribers when the primary is lost, is back, or is replaced.
     pub(crate) fn tick_sentinel(&mut self) {
-        let primary = self.raft.primary(self.env).and_then(|node| self.raft.catalog()?.active_member(node));
+        let primary =
+            self.raft.service().primary(self.env).and_then(|node| self.raft.catalog()?.active_member(node));
         let (address, state) =
             (primary.map(|member| member.addresses.client.clone()), &mut self.state.sentinel);
         if state.announced.is_empty() {

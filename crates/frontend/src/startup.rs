@@ -164,7 +164,7 @@ impl Frontend<'_> {
             // Reply nil, because some clients ask no other Sentinel after an error.
             self.reply(connection).with(|reply| reply.null_array());
         } else {
-            let error = if self.raft.is_damaged(GroupId::META) {
+            let error = if self.raft.replicas().is_damaged(GroupId::META) {
                 AWAITS_CATALOG
             } else if self.raft.view().known && self.env.awaits_upgrade() {
                 AWAITS_UPGRADE
@@ -202,9 +202,9 @@ impl Frontend<'_> {
         let since = if awaits_upgrade { startup.started } else { startup.elections_began };
         let waited = now.since(since) > self.env.silence_timeout() * 2;
         let is_ready = |group: GroupId| {
-            let replica = &self.raft.replica_states()[group.0 as usize];
+            let replica = &self.raft.replicas()[group];
             let led = self.raft.leader_of(self.env, group).is_some();
-            !replica.is_starting() && !self.raft.is_taking_over(self.env, group) && (led || waited)
+            !replica.is_starting() && !self.raft.replicas().is_taking_over(self.env, group) && (led || waited)
         };
         let is_ready =
             self.raft.view().shards.iter().copied().chain([self.raft.view().local_group]).all(is_ready);
@@ -224,7 +224,7 @@ impl Frontend<'_> {
             self.state.startup.loading = false;
             self.state.startup.held.clear();
             self.raft.set_loaded(self.env);
-            self.raft.warn_of_ignored_seeds(self.env);
+            self.raft.replicas().warn_of_ignored_seeds(self.env);
         }
     }
 }

@@ -198,7 +198,7 @@ impl Swapper<'_> {
             return;
         }
         // Clients wait for the next change of the catalog.
-        self.raft.subscribe_to_commits(self.env);
+        self.raft.observers_mut().subscribe_to_commits(self.env);
         // The oldest swap goes first, or a client that keeps swapping would starve the others.
         let by_age: BTreeSet<_> = self.swaps.by_client.iter().map(|(id, swap)| (swap.since, *id)).collect();
         for (_, client) in by_age {
@@ -258,7 +258,7 @@ impl Swapper<'_> {
         // If a shard has no majority, the fences would only stop the other shards' clients in vain.
         let needs_shards = swap.pairs.iter().any(|pair| self.raft.local_group_at(pair.0).is_none());
         let mut shards = self.raft.view().shards.iter().filter(|_| needs_shards);
-        if let Some(shard) = shards.find(|shard| self.raft.lacks_majority(self.env, **shard)) {
+        if let Some(shard) = shards.find(|shard| self.raft.leaders().lacks_majority(self.env, **shard)) {
             return Err(RequestError::NoQuorum(*shard));
         }
         let step = SwapStep::Open(self.env.me(), swap.pairs.clone());

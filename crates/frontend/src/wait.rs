@@ -186,7 +186,7 @@ impl WaitCommands<'_> {
             return Ok(());
         }
         let guaranteed =
-            self.raft.database(index).map_or(0, |database| self.raft.guaranteed_replicas(database));
+            self.raft.database(index).map_or(0, |database| self.raft.leaders().guaranteed_replicas(database));
         self.reply(connection).with(|reply| reply.count(guaranteed as u64));
         Ok(())
     }
@@ -203,9 +203,9 @@ impl WaitCommands<'_> {
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let (index, is_assembling) = (client.database(), client.is_assembling());
         let disks = match self.raft.database(index) {
-            None => self.raft.guaranteed_disks() as u64,
+            None => self.raft.leaders().guaranteed_disks() as u64,
             Some(database) if is_assembling || is_consistent(database) => {
-                self.raft.acked_disks(self.env, database)
+                self.raft.leaders().acked_disks(self.env, database)
             }
             Some(_) => {
                 // Only the local disk can be vouched for, and it may not be synced yet.

@@ -1,7 +1,7 @@
 //! The queue of finished requests. The requests that a former leader hands back are forwarded to the new
 //! leader. All other results go to the layers above.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use base::GroupId;
 use env::Io;
 use env::request::{Outcome, Waiter};
@@ -31,13 +31,16 @@ impl MultiRaft {
             (Waiter::Fence { .. } | Waiter::Jobs, Outcome::NotLeader(_)) => {}
             // Forward the request: another leader may execute it, and no later command has been sent.
             (_, Outcome::NotLeader(Some(request))) => self.forward(io.env, group, waiter, request),
-            (Waiter::Piece { transfer, position, end }, outcome) => {
-                self.handle_piece_outcome(io, group, (transfer, position, end), outcome)
-            }
+            (Waiter::Piece { transfer, position, end }, outcome) => self.uploads.handle_piece_outcome(
+                &mut self.shared.context(io),
+                group,
+                (transfer, position, end),
+                outcome,
+            ),
             (Waiter::Upload { transfer, .. }, outcome) => {
-                self.handle_upload_outcome(io, group, transfer, outcome)
+                self.uploads.handle_upload_outcome(&mut self.shared.context(io), group, transfer, outcome)
             }
-            (Waiter::StartupBarrier, outcome) => self.handle_startup_index(outcome),
+            (Waiter::StartupBarrier, outcome) => self.startup_barrier.handle_index(outcome),
             (_, outcome) => return Some(outcome),
         }
         None
@@ -47,7 +50,7 @@ impl MultiRaft {
     /// precede any new request, which may come from the same client.
     #[inline]
     pub(crate) fn preserve_order(&mut self, io: &mut Io, group: GroupId) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             replica.requeue_orphaned_batch(&mut self.shared.context(io));
         }
         if self.shared.has_requeued {
@@ -74,8 +77,8 @@ impl MultiRaft {
         let is_late = |waiter: Waiter, here_since| now.since(waiter.since().unwrap_or(here_since)) >= timeout;
         // Once proposed, pops and requeues wait for their outcome.
         let is_pop = |waiter| matches!(waiter, Waiter::Blocked { writes: true, .. } | Waiter::Requeue(_));
-        for group in self.due_groups() {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+        for group in self.ticks.due() {
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             // After a stall, the disk's completion may be among the inputs not yet handled.
             if !io.env.just_resumed() {
                 replica.time_out(&mut self.shared.context(io), |waiter, since| {

@@ -8,7 +8,7 @@
 //! Invariant: a group's results leave in the order of their rounds, and so in the order of their reads.
 
 use crate::follower_reads::cuts::CutResult;
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::shared::Context;
 use crate::submit::LocalRead;
@@ -340,13 +340,15 @@ impl Replica {
     }
 }
 
-impl MultiRaft {
+impl Replicas {
     /// Whether this node leads a group, and the group's reads currently need no round of heartbeats.
     #[inline]
     pub fn is_leased(&self, env: &Env, group: GroupId) -> bool {
-        self.replica(group).is_some_and(|replica| replica.raft.is_leased(lease_time(env)))
+        self.get(group).is_some_and(|replica| replica.raft.is_leased(lease_time(env)))
     }
+}
 
+impl MultiRaft {
     /// Makes the replies from `ticket` on wait for the round of `read`, if `read` has a round. Returns true
     /// if the replies weren't waiting for that round yet.
     #[inline]

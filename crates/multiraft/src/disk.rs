@@ -49,6 +49,8 @@ pub struct DiskState {
     pub(crate) pinned: BTreeSet<GroupId>,
     /// The number of WAL segments, and whether the WAL counted as too long when it reached that number.
     segments: (u32, bool),
+    /// The group that has most recently begun a snapshot.
+    pub(crate) last_snapshotted: GroupId,
 }
 
 impl MultiRaft {
@@ -74,10 +76,11 @@ impl MultiRaft {
                 }
                 self.disk.degraded = report.degraded;
                 if report.segments != self.disk.segments.0 {
-                    self.disk.segments = (report.segments, self.is_wal_long(io.env, report.segments));
+                    self.disk.segments =
+                        (report.segments, self.disk.is_wal_long(&self.replicas, io.env, report.segments));
                     // No snapshot ever frees a quarantined group's entries, so relocate them.
                     let stuck =
-                        report.oldest_segment_groups.iter().filter(|it| self.quarantined.contains(it));
+                        report.oldest_segment_groups.iter().filter(|it| self.identity.is_quarantined(**it));
                     for &group in stuck.filter(|_| self.disk.segments.1) {
                         io.env.append_to_wal(storage::Op::Relocate { group });
                     }
@@ -87,23 +90,20 @@ impl MultiRaft {
                 match io.env.take_disk_write(token) {
                     Some(DiskWrite::Raft(marks)) => {
                         for (group, id, token) in marks {
-                            let replica =
-                                self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+                            let replica = self.replicas.get_mut(group);
                             if let Some(replica) = replica.filter(|replica| replica.id() == id) {
                                 replica.step(&mut self.shared.context(io), RaftInput::Persisted { token });
                             }
                         }
                     }
                     Some(DiskWrite::Snapshot(group)) => {
-                        if let Some(replica) =
-                            self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-                        {
+                        if let Some(replica) = self.replicas.get_mut(group) {
                             replica.handle_snapshot_write(&mut self.shared.context(io), token);
                         }
                     }
                     Some(DiskWrite::Client(ticket)) => return Some(DiskEvent::Synced(ticket)),
-                    Some(DiskWrite::EndOfSilence) => self.silence.is_removing = false,
-                    Some(DiskWrite::ElectionTimeout) => self.election_timeout.is_recording = false,
+                    Some(DiskWrite::EndOfSilence) => self.identity.silence.is_removing = false,
+                    Some(DiskWrite::ElectionTimeout) => self.identity.election_timeout.is_recording = false,
                     None => {}
                 }
                 None
@@ -115,9 +115,7 @@ impl MultiRaft {
             DiskCompletion::Found { token, numbers } => {
                 let found = io.env.disk_reads_mut().remove(&token);
                 let Some(DiskRead::FindChunks(group)) = found else { return None };
-                if let Some(replica) =
-                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-                {
+                if let Some(replica) = self.replicas.get_mut(group) {
                     replica.snapshots.handle_chunks_found(io.env, token, &numbers);
                 }
                 None
@@ -156,9 +154,7 @@ impl MultiRaft {
             Some(DiskRead::Load(group)) => self.handle_snapshot_read(io, group, token, bytes),
             Some(DiskRead::Export(export_id)) => return Some(DiskEvent::ExportChunk { export_id, bytes }),
             Some(DiskRead::Entries(group, first)) => {
-                if let Some(replica) =
-                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-                {
+                if let Some(replica) = self.replicas.get_mut(group) {
                     let entries = entries.unwrap_or_default();
                     self.start_progress.add(entries.iter().map(Entry::weight).sum());
                     replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
@@ -195,8 +191,7 @@ impl MultiRaft {
                 }
                 if let Some(DiskRead::Entries(group, _)) = io.env.disk_reads().get(&token)
                     && error != ReadError::Absent
-                    && let Some(replica) =
-                        self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
+                    && let Some(replica) = self.replicas.get_mut(*group)
                 {
                     // A follower that lacks these corrupt entries can only catch up from a snapshot newer
                     // than the current one.
@@ -204,9 +199,7 @@ impl MultiRaft {
                 }
                 let event = self.handle_disk_read(io, token, None, None);
                 let Some(id) = chunk.filter(|_| error != ReadError::Absent) else { return event };
-                if let Some(replica) =
-                    self.replicas.get_mut(id.group.0 as usize).and_then(ReplicaState::active_mut)
-                {
+                if let Some(replica) = self.replicas.get_mut(id.group) {
                     replica.snapshots.handle_corrupt_chunk(&replica.raft, io.env, id);
                 }
             }
@@ -234,7 +227,7 @@ impl MultiRaft {
     /// snapshot is retried later.
     pub(crate) fn cancel_blocking_snapshot(&mut self, io: &mut Io) {
         let Some((group, snapshot)) = io.env.disk().blocking_snapshot() else { return };
-        let cancelled = match self.replicas.get_mut(group.0 as usize) {
+        let cancelled = match self.replicas.state_mut(group) {
             Some(ReplicaState::Active(replica)) => {
                 let cx = &mut self.shared.context(io);
                 replica.snapshots.cancel_for_space(&mut replica.machine, cx, snapshot)

@@ -5,7 +5,7 @@
 //! on disk both cover every promise that hasn't run out. So both timeouts rise before the promises do, and
 //! fall only after the last longer promise has run out.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::startup::identity::Timekeeper;
 use base::{Duration, Time};
 use env::Env;
 use env::api::{HEARTBEATS_PER_TIMEOUT_MIN, Level};
@@ -25,10 +25,10 @@ pub(crate) struct ElectionTimeout {
     promised_until: Time,
 }
 
-impl MultiRaft {
+impl Timekeeper<'_> {
     /// Takes the next step towards the catalog's timeout.
     pub(crate) fn tick_election_timeout(&mut self, env: &mut Env) {
-        let (change, timeout) = (&mut self.election_timeout, env.config().election_timeout);
+        let (change, timeout) = (&mut self.identity.election_timeout, env.config().election_timeout);
         let Some(wanted) = change.wanted.filter(|_| !change.is_recording) else { return };
         let promised = env.config().promises.map_or(timeout, |promises| promises.own);
         let may_fall =
@@ -40,20 +40,20 @@ impl MultiRaft {
             base::mark!("election_timeout_changes");
             (change.recorded, change.is_recording) = (Some(wanted), true);
             self.set_election_timeout(env, wanted, promised);
-            env.write_synced(DiskWrite::ElectionTimeout, self.identity_op(env));
+            env.write_synced(DiskWrite::ElectionTimeout, self.identity.to_op(self.view, env));
             env.log(Level::Info, format!("the election timeout is now {} ms", wanted.as_millis()));
         }
     }
 
     pub(crate) fn set_election_timeout(&mut self, env: &mut Env, timeout: Duration, promised: Duration) {
-        let Some(first) = self.timing else { return };
+        let Some(first) = self.identity.timing else { return };
         let (promises, config) =
             (Promises { implied: first.election_timeout, own: promised }, env.config_mut());
         (config.election_timeout, config.promises) = (timeout, Some(promises));
         config.heartbeat_interval = config.heartbeat_interval.min(promised / HEARTBEATS_PER_TIMEOUT_MIN);
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             replica.raft.set_election_timeout(timeout, config.heartbeat_interval, promises);
         }
-        self.update_timers(env);
+        self.timers.update_all(self.replicas, env);
     }
 }

@@ -10,7 +10,7 @@ use env::faults::Fault;
 use starvation::Starvation;
 use std::collections::BTreeMap;
 
-mod starvation;
+pub(crate) mod starvation;
 
 /// A disk is stalled once it has completed no write for this long.
 const DISK_STALL: Duration = Duration::from_secs(5);
@@ -38,8 +38,8 @@ impl MultiRaft {
         let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
-            .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
-            .chain(self.damage_faults(env))
+            .chain(self.identity.quarantined().first().map(|group| Fault::Contradicted(*group)))
+            .chain(self.replicas.damage_faults(&self.view, env))
             .chain(
                 self.due_replicas()
                     .find(|it| it.values.has_bad_file())
@@ -68,7 +68,7 @@ impl MultiRaft {
         for fault in former.iter().filter(|fault| !faults.contains(fault)) {
             env.log(Level::Info, format!("the fault '{}' has ended", fault.name()));
         }
-        self.request_heartbeat(env);
+        self.heartbeats.request(env);
     }
 
     fn suspicions(&self, env: &Env) -> impl Iterator<Item = Fault> {
@@ -79,12 +79,12 @@ impl MultiRaft {
         let is_unusable = |shard: &&GroupId| {
             self.leader_of(env, **shard).is_none_or(|leader| env.partitioned().contains(&leader))
         };
-        let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
+        let has_broken_link = !env.partitioned().is_empty() && self.service().outage().is_none();
         let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
         let ahead =
             self.due_replicas().find(|replica| replica.clock.is_ahead(&replica.raft, &replica.machine, env));
         (is_stalled.then_some(Fault::DiskStalled).into_iter())
-            .chain(self.has_undecided_skew(env).then_some(Fault::ClocksDiffer))
+            .chain(self.replicas.has_undecided_skew(env).then_some(Fault::ClocksDiffer))
             .chain(unheard.map(|node| Fault::Unheard(*node)))
             .chain(ahead.map(|replica| Fault::TimeAhead(replica.group)))
             .chain(unusable.map(|shard| Fault::Unreachable(*shard)))

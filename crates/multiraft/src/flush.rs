@@ -15,9 +15,9 @@ impl MultiRaft {
         let now = io.env.now();
         self.shared.dirty.extend(io.env.disk_mut().group_commit_mut().take_due(now));
         self.shared.dirty.extend(io.env.disk_mut().quorum_commit.take_due(now));
-        self.build_indexes(io.env);
+        self.indexer().build(io.env);
         self.measure_memory(io.env);
-        self.free_memory(io);
+        self.evictor().free_memory(io);
         self.busy_forwarders.retain(|group| {
             let forwarder = &self.forwarders[group.0 as usize];
             if !forwarder.is_empty() || forwarder.has_due_retry(now) {
@@ -30,7 +30,7 @@ impl MultiRaft {
     /// Flushes the replicas that were touched, until none is left.
     pub fn flush_groups(&mut self, io: &mut Io) {
         self.flush_replicas(io);
-        self.flush_values(io);
+        self.cold_values().flush(io);
     }
 
     fn flush_replicas(&mut self, io: &mut Io) {
@@ -38,18 +38,18 @@ impl MultiRaft {
             let mut dirty = std::mem::take(&mut self.shared.dirty);
             dirty.sort_unstable();
             dirty.dedup();
-            for group in &dirty {
-                if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+            for &group in &dirty {
+                if let Some(replica) = self.replicas.get_mut(group) {
                     replica.flush(&mut self.shared.context(io));
                     if replica.is_busy() {
-                        self.shared.wake(*group);
+                        self.shared.wake(group);
                     }
                 }
                 if io.env.config().value_cache.is_some() {
-                    self.shared.values.touch(*group);
+                    self.shared.values.touch(group);
                 }
                 self.adopt_halves(io);
-                self.update_timer(io.env, group.0 as usize);
+                self.timers.update(&self.replicas, io.env, group);
             }
             dirty.clear();
             if self.shared.dirty.is_empty() {
@@ -62,7 +62,7 @@ impl MultiRaft {
     /// Retries the reads that have let a woken client go first.
     pub fn retry_deferred_reads(&mut self, io: &mut Io) {
         for (group, read) in std::mem::take(&mut self.shared.deferred_reads) {
-            match self.replicas[group.0 as usize].active_mut() {
+            match self.replicas.get_mut(group) {
                 Some(replica) => replica.retry_read(&mut self.shared.context(io), read),
                 None => self.shared.context(io).complete(
                     group,
@@ -95,6 +95,6 @@ impl MultiRaft {
             .chain(env.disk().quorum_commit.deadline())
             .chain(self.indexing.deadline())
             .chain(self.shared.follower_reads.deadline())
-            .fold(self.next_timer(env), Time::min)
+            .fold(self.timers.deadline(env), Time::min)
     }
 }

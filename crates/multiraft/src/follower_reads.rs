@@ -6,10 +6,13 @@
 //! several shards under one grant, and `stale` reads under an earlier grant. The leader's side is
 //! `replica::grants`.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::forward::Forwarder;
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
+use crate::shared::Shared;
 use base::{Duration, GroupId, NodeId, Term, Time};
+use catalog::view::CatalogView;
 use command::spec::Group;
 use command::{Flags, Scope, Spec, id};
 use env::api::ClientId;
@@ -79,14 +82,36 @@ impl FollowerReads {
     }
 }
 
+/// A handle that queues reads at this node's followers, and gets the grants for them.
+pub struct Followers<'a> {
+    replicas: &'a mut Replicas,
+    shared: &'a mut Shared,
+    view: &'a CatalogView,
+    forwarders: &'a [Forwarder],
+}
+
 impl MultiRaft {
+    /// The handle for reads at followers.
+    #[inline]
+    pub fn followers(&mut self) -> Followers<'_> {
+        let Self { replicas, shared, view, forwarders, .. } = self;
+        Followers { replicas, shared, view, forwarders }
+    }
+
     /// Whether a command is eligible for this node's follower of `group`. The read may still have to be
     /// forwarded.
     #[inline]
     pub fn is_follower_read(&self, group: GroupId, spec: &Spec) -> bool {
-        self.follower(group).is_some() && suits_followers(spec)
+        self.replicas.follower(&self.view, group).is_some() && suits_followers(spec)
     }
 
+    /// Whether this node's clients have read at its followers lately.
+    pub fn has_follower_reads(&self, env: &Env) -> bool {
+        env.now() < self.shared.follower_reads.active_until
+    }
+}
+
+impl Followers<'_> {
     /// Whether an eligible follower read should wait for a grant. A read shouldn't wait if it is likely to be
     /// forwarded after the grant anyway.
     #[inline]
@@ -111,28 +136,23 @@ impl MultiRaft {
 
     /// Forwards a client's waiting reads, so that the client's next command can follow them to the leader.
     pub fn forward_waiting_reads(&mut self, io: &mut Io, group: GroupId, client: ClientId) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             replica.read_queue.forward_reads_of(&mut self.shared.context(io), &[client].into());
         }
     }
 
-    /// Whether this node's clients have read at its followers lately.
-    pub fn has_follower_reads(&self, env: &Env) -> bool {
-        env.now() < self.shared.follower_reads.active_until
-    }
-
     /// Ends the waits that have taken too long, and requests the grants that are due.
     #[inline]
-    pub fn flush_follower_reads(&mut self, io: &mut Io) {
+    pub fn flush(&mut self, io: &mut Io) {
         self.shared.follower_reads.reply_bytes = 0;
         self.renew_grants(io.env);
         self.flush_grant_requests(io);
     }
 
-    pub(crate) fn tick_follower_reads(&mut self, io: &mut Io) {
+    pub(crate) fn tick(&mut self, io: &mut Io) {
         self.expire_batches(io);
         for group in std::mem::take(&mut self.shared.follower_reads.busy) {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             replica.follower().report_accesses(io.env);
             if !replica.read_queue.is_empty() {
                 self.shared.follower_reads.busy.insert(group);
@@ -140,17 +160,12 @@ impl MultiRaft {
         }
     }
 
-    /// The local replica of a shard, if it follows and may serve reads.
-    #[inline]
-    fn follower(&self, group: GroupId) -> Option<&Replica> {
-        self.replica(group).filter(|it| self.view.reads.at_followers && it.is_shard() && !it.raft.is_leader())
-    }
-
     /// The local follower of a shard and its leader, if a grant is likely to be of use.
     #[inline]
     fn granting_leader(&self, env: &Env, group: GroupId) -> Option<(&Replica, NodeId)> {
         let replica = self
-            .follower(group)
+            .replicas
+            .follower(self.view, group)
             .filter(|it| it.is_between_entries() && !it.read_queue.lags(&it.machine, env.now()))?;
         let leader = replica.raft.leader()?.node;
         // After a write with an unknown outcome, a client reads to learn the outcome. Only the leader can
@@ -162,7 +177,7 @@ impl MultiRaft {
     /// necessary.
     #[inline]
     fn open_batch(&mut self, env: &Env, group: GroupId) -> &mut queue::Batch {
-        let queue = &mut self.replicas[group.0 as usize].active_mut().expect("it follows").read_queue;
+        let queue = &mut self.replicas.get_mut(group).expect("it follows").read_queue;
         let (batch, is_new) = queue.open_batch(env);
         if is_new {
             let reads = &mut self.shared.follower_reads;
@@ -171,6 +186,14 @@ impl MultiRaft {
             reads.active_until = env.now() + ACTIVE_TIME;
         }
         batch
+    }
+}
+
+impl Replicas {
+    /// The local replica of a shard, if it follows and may serve reads.
+    #[inline]
+    fn follower(&self, view: &CatalogView, group: GroupId) -> Option<&Replica> {
+        self.get(group).filter(|it| view.reads.at_followers && it.is_shard() && !it.raft.is_leader())
     }
 }
 

@@ -577,7 +577,13 @@ impl Forwarder {
                     self.mark_written(&pending);
                     let (sent_at, from) = (pending.sent_at.unwrap_or(cx.env.now()), u64::from(from.0));
                     let events = [(sent_at, Kind::Asked, from), (cx.env.now(), Kind::Replied, from)];
-                    cx.shared.record_slow(cx.env, self.group, pending.waiter, pending.payload(), &events);
+                    cx.shared.observers.record_slow(
+                        cx.env,
+                        self.group,
+                        pending.waiter,
+                        pending.payload(),
+                        &events,
+                    );
                     self.complete(cx, &pending, outcome);
                 }
             }
@@ -622,7 +628,7 @@ impl Forwarder {
         }
         // Every replica caches a write's reply until the session's next write acknowledges it.
         let is_large = matches!(&outcome, Outcome::Done(reply) if reply.len() >= LARGE_REPLY_BYTES);
-        if is_large && !request.is_read() && cx.shared.may_grant(cx.env) {
+        if is_large && !request.is_read() && cx.shared.memory.may_grant(cx.env) {
             base::mark!("large_reply_acknowledged");
             let mut tick = Vec::new();
             encode_op(&mut tick, &Op::Tick);

@@ -2,12 +2,13 @@
 //! the node's other work. Followers build their indexes too, so that a new leader can search at once.
 
 use crate::follower_reads::cuts::CutResult;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use crate::shared::Shared;
 use crate::submit::local_leader;
 use base::{DatabaseId, Duration, GroupId, MappingEpoch, Slot, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
+use catalog::view::CatalogView;
 use env::api::{Level, LongWork};
 use env::request::Waiter;
 use env::{Env, Io};
@@ -23,7 +24,7 @@ mod pins;
 mod rebuilds;
 
 use memory::Rationing;
-pub(crate) use rebuilds::Established;
+use rebuilds::Established;
 
 /// Converts `inline_work_bytes_max` to steps: this many bytes take about as long as one step of a search.
 const BYTES_PER_STEP: u64 = 20;
@@ -70,6 +71,31 @@ impl Indexing {
     fn newest_id(&self) -> u64 {
         self.definitions.last_key_value().map_or(0, |(id, _)| *id)
     }
+
+    /// All parsed definitions.
+    pub(crate) fn parsed_definitions(&self) -> impl Iterator<Item = &Definition> {
+        self.definitions.values().flatten()
+    }
+
+    /// Whether an index covers a key.
+    pub(crate) fn is_indexed(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.parsed_definitions().any(|it| it.database == database && it.schema.covers(key))
+    }
+}
+
+/// The state of searches that the replicas share.
+#[derive(Debug, Default)]
+pub(crate) struct Searches {
+    established: Established,
+    /// The shards' parts of searches that run on another thread, and when each is cancelled.
+    deadlines: Vec<(Time, Cancellation)>,
+}
+
+impl Searches {
+    /// Cancels the shards' parts of searches that have run out of time.
+    pub(crate) fn cancel_late(&mut self, now: Time) {
+        self.deadlines.extract_if(.., |(deadline, _)| *deadline <= now).for_each(|(_, task)| task.cancel());
+    }
 }
 
 /// A request to fork one index on one shard, with the slots and the epoch that the gateway's catalog has.
@@ -82,6 +108,13 @@ pub(crate) struct ForkRequest {
 }
 
 impl ForkRequest {
+    /// The requests for all shards of an index.
+    pub(crate) fn all(view: &CatalogView, index: &Definition, epoch: MappingEpoch) -> Vec<(GroupId, Self)> {
+        let (database, index) = (index.database, index.id);
+        let request = |last_slot| Self { database, index, last_slot, epoch };
+        view.slots_of(database).ranges().map(|(slots, group)| (group, request(slots.last))).collect()
+    }
+
     pub(crate) fn is_possible(self, machine: &StateMachine) -> bool {
         machine.txns().allows(self.database, None, twophase::Mode::Shared)
             && machine.indexes().complete().any(|id| id == self.index)
@@ -108,26 +141,19 @@ impl Shared {
             // Time out before the gateway gives up, so that the client learns the cause.
             let limit = env.config().request_timeout * 4 / 5;
             let deadline = env.now() + work.timeout().map_or(limit, |it| it.min(limit));
-            let own = |bytes, _| self.turns.share_of(bytes, usize::MAX);
-            let allowance = self.allowance(env).map(|all| all.zip(all, own));
+            let own = |bytes, _| self.memory.turns.share_of(bytes, usize::MAX);
+            let allowance = self.memory.allowance(env).map(|all| all.zip(all, own));
             let task = Box::new(Task::new(work).within(allowance));
-            self.search_deadlines.push((deadline, task.cancellation()));
+            self.searches.deadlines.push((deadline, task.cancellation()));
             task
         })
     }
 
     /// The output of a search's work, unless that takes too long or too much memory for this thread.
     fn try_inline(&self, env: &Env, work: &mut Work) -> Option<Bytes> {
-        let allowance = self.fit_to_resident(env, self.allowance(env));
+        let allowance = self.memory.fit_to_resident(env, self.memory.allowance(env));
         let bytes = allowance.map_or(usize::MAX, |it| it.work_bytes.min(INLINE_BYTES_MAX));
         work.try_within(inline_steps(env), bytes).map(Bytes::from)
-    }
-
-    /// Cancels the shards' parts of searches that have run out of time.
-    pub(crate) fn cancel_late_searches(&mut self, now: Time) {
-        self.search_deadlines
-            .extract_if(.., |(deadline, _)| *deadline <= now)
-            .for_each(|(_, task)| task.cancel());
     }
 
     /// Wakes a group after a read if it has indexes: the read may have made a pin, which takes memory and
@@ -140,20 +166,36 @@ impl Shared {
     }
 }
 
+/// A handle that tells which indexes exist, and how far they are built.
+#[derive(Clone, Copy)]
+pub struct Indexes<'a> {
+    indexing: &'a Indexing,
+    searches: &'a Searches,
+    replicas: &'a Replicas,
+    view: &'a CatalogView,
+}
+
+/// A handle that defines and builds the replicas' indexes, and routes the questions about pinned forks.
+pub(crate) struct Indexer<'a> {
+    indexing: &'a mut Indexing,
+    replicas: &'a mut Replicas,
+    shared: &'a mut Shared,
+    view: &'a CatalogView,
+}
+
 impl MultiRaft {
-    /// The parsed definition with this id.
-    pub fn index_definition(&self, id: u64) -> Option<&Definition> {
-        self.indexing.definitions.get(&id)?.as_ref()
+    /// The handle that changes the indexes.
+    #[inline]
+    pub(crate) fn indexer(&mut self) -> Indexer<'_> {
+        let Self { indexing, replicas, shared, view, .. } = self;
+        Indexer { indexing, replicas, shared, view }
     }
 
-    /// All parsed definitions.
-    pub(crate) fn parsed_definitions(&self) -> impl Iterator<Item = &Definition> {
-        self.indexing.definitions.values().flatten()
-    }
-
-    /// Whether an index covers a key.
-    pub(crate) fn is_indexed(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.parsed_definitions().any(|it| it.database == database && it.schema.covers(key))
+    /// The search indexes.
+    #[inline]
+    pub fn indexes(&self) -> Indexes<'_> {
+        let Self { indexing, shared, replicas, view, .. } = self;
+        Indexes { indexing, searches: &shared.searches, replicas, view }
     }
 
     /// Forks an index on all its shards in one step. That requires that this node leads the shards, that it
@@ -165,8 +207,8 @@ impl MultiRaft {
         definition: &Definition,
         epoch: MappingEpoch,
     ) -> Option<Vec<Fork>> {
-        let requests = self.fork_requests(definition, epoch);
-        let is_leased = requests.iter().all(|(group, _)| self.is_leased(io.env, *group));
+        let requests = ForkRequest::all(&self.view, definition, epoch);
+        let is_leased = requests.iter().all(|(group, _)| self.replicas.is_leased(io.env, *group));
         is_leased.then(|| self.fork_at_leaders(io, &requests))?
     }
 
@@ -178,12 +220,13 @@ impl MultiRaft {
         waiter: Waiter,
         indexes: impl Iterator<Item = (&'a Definition, MappingEpoch)>,
     ) -> bool {
-        let requests = Vec::from_iter(indexes.flat_map(|(index, epoch)| self.fork_requests(index, epoch)));
+        let requests =
+            Vec::from_iter(indexes.flat_map(|(index, epoch)| ForkRequest::all(&self.view, index, epoch)));
         let is_led = requests.iter().all(|(group, _)| self.is_serving(*group));
         let Some(forks) = is_led.then(|| self.fork_at_leaders(io, &requests)).flatten() else { return false };
         let result = CutResult { forks: forks.into_iter().enumerate().collect(), outcomes: Vec::new() };
         let confirm = |(group, _): &(GroupId, ForkRequest)| {
-            let raft = &mut self.replicas[group.0 as usize].active_mut()?.raft;
+            let raft = &mut self.replicas.get_mut(*group)?.raft;
             Some((*group, self.shared.context(io).confirm(*group, raft)?))
         };
         match &Vec::from_iter(requests.iter().filter_map(confirm))[..] {
@@ -202,31 +245,27 @@ impl MultiRaft {
         requests.iter().map(fork).collect()
     }
 
-    pub(crate) fn fork_requests(
-        &self,
-        definition: &Definition,
-        epoch: MappingEpoch,
-    ) -> Vec<(GroupId, ForkRequest)> {
-        let (database, index) = (definition.database, definition.id);
-        let slots = self.view.slots_of(database);
-        slots
-            .ranges()
-            .map(|(slots, group)| (group, ForkRequest { database, index, last_slot: slots.last, epoch }))
-            .collect()
-    }
-
     /// Does a gateway's part of a search, and returns its output. Work that takes long runs on another thread
     /// instead: the output then goes to `waiter`, and the returned `Err` can cancel the work.
     pub fn run_search(&self, env: &mut Env, mut work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
         self.shared.try_inline(env, &mut work).ok_or_else(|| {
-            let task = Task::new(work).within(self.allowance(env));
+            let task = Task::new(work).within(self.shared.memory.allowance(env));
             start_task(env, task, waiter)
         })
     }
+}
 
+impl<'a> Indexes<'a> {
+    /// The parsed definition with this id.
+    pub fn definition(&self, id: u64) -> Option<&'a Definition> {
+        self.indexing.definitions.get(&id)?.as_ref()
+    }
+}
+
+impl Indexer<'_> {
     /// Takes the definitions from the catalog.
-    pub(crate) fn refresh_indexes(&mut self, env: &mut Env) {
-        let Some(catalog) = self.catalog() else { return };
+    pub(crate) fn refresh(&mut self, env: &mut Env) {
+        let Some(catalog) = self.replicas.catalog() else { return };
         let (table, known) = (catalog.indexes(), &self.indexing.definitions);
         let is_usable = |database| is_consistent(database) || self.view.databases.contains(&Some(database));
         let all = || table.all().filter(|(database, ..)| is_usable(*database));
@@ -248,12 +287,12 @@ impl MultiRaft {
         let indexing = &mut self.indexing;
         (indexing.definitions, indexing.of_shards, indexing.of_local_group) =
             (definitions, of_shards.into(), of_local_group.into());
-        (0..self.replicas.len() as u32).for_each(|group| self.tick_indexes(env, GroupId(group)));
+        self.replicas.groups().for_each(|group| self.tick(env, group));
     }
 
     /// Brings a replica's indexes up to date with the definitions, and finds out whether they have work.
-    pub(crate) fn tick_indexes(&mut self, env: &mut Env, group: GroupId) {
-        let Some(replica) = self.replicas[group.0 as usize].active_mut() else { return };
+    pub(crate) fn tick(&mut self, env: &mut Env, group: GroupId) {
+        let Some(replica) = self.replicas.get_mut(group) else { return };
         let Some((indexes, keyspace)) = replica.machine.indexes_mut() else { return };
         let indexing = &mut self.indexing;
         let definitions = indexing.definitions_of(group == self.view.local_group);
@@ -269,15 +308,16 @@ impl MultiRaft {
         if indexes.has_work() && !keyspace.has_unvisited_keys() {
             indexing.unfinished.insert(group);
         }
-        self.shared.limit_indexes(env, group, &mut replica.machine);
+        self.shared.memory.limit_indexes(env, group, &mut replica.machine);
     }
 
     /// Stops the builds when the node's memory is full, and resumes them when it has room again.
     #[inline]
     fn pause_builds_if_full(&mut self, env: &mut Env) {
-        let is_full = !self.indexing.definitions.is_empty() && self.shared.lacks_index_memory(env);
+        let is_full = !self.indexing.definitions.is_empty() && self.shared.memory.lacks_index_memory(env);
         let mut rationing = self.indexing.rationing;
-        let oldest_behind = || self.replicas().filter_map(|it| it.machine.indexes().oldest_behind()).min();
+        let oldest_behind =
+            || self.replicas.iter().filter_map(|it| it.machine.indexes().oldest_behind()).min();
         if !rationing.update(env.now(), is_full, oldest_behind) {
             return;
         }
@@ -286,12 +326,12 @@ impl MultiRaft {
             base::mark!("index_build_paused");
             env.log(Level::Error, BUILDS_PAUSED);
         }
-        (0..self.replicas.len() as u32).for_each(|group| self.tick_indexes(env, GroupId(group)));
+        self.replicas.groups().for_each(|group| self.tick(env, group));
     }
 
     /// Runs one slice of the builds, if a slice is due. The indexes that searches wait for come first.
     #[inline]
-    pub(crate) fn build_indexes(&mut self, env: &mut Env) {
+    pub(crate) fn build(&mut self, env: &mut Env) {
         self.pause_builds_if_full(env);
         if self.indexing.deadline().is_none_or(|at| at > env.now()) {
             return;
@@ -308,11 +348,11 @@ impl MultiRaft {
         }
         let mut groups: Vec<GroupId> = self.indexing.unfinished.iter().copied().collect();
         groups.sort_by_cached_key(|group| {
-            self.replica(*group).map(|it| (!it.machine.indexes().is_building(), !it.is_serving()))
+            self.replicas.get(*group).map(|it| (!it.machine.indexes().is_building(), !it.is_serving()))
         });
         let mut steps = (2 * inline_steps(env)).max(1) as usize;
         for group in groups {
-            let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+            let replica = self.replicas.get_mut(group);
             let has_work = replica.and_then(|replica| replica.machine.indexes_mut()).is_some_and(
                 |(indexes, keyspace)| {
                     steps = steps.saturating_sub(indexes.work(keyspace, steps));

@@ -29,7 +29,7 @@ impl MultiRaft {
         let (catalog, before) = (self.catalog()?, &self.load);
         let (millis, settings) =
             (env.now().since(before.at).as_millis().max(1) as u64, balance::from_catalog(catalog));
-        let led: Vec<&Replica> = self.replicas().filter(|it| it.is_serving() && it.is_shard()).collect();
+        let led: Vec<&Replica> = self.replicas.iter().filter(|it| it.is_serving() && it.is_shard()).collect();
         let led_keys =
             led.iter().filter(|_| settings.splits).filter_map(|it| Some((*it, it.machine.keyspace()?)));
         // Sampling a shard's keys delays clients, so each report samples only one shard.
@@ -64,7 +64,7 @@ impl MultiRaft {
             .saturating_sub(stats.io_threads.iter().map(|it| it.cpu_us).sum());
         let load = Load {
             epoch: catalog.epoch(),
-            capacity_bytes: self.capacity_bytes(env),
+            capacity_bytes: self.memory_view().capacity_bytes(env),
             used_bytes: self.memory().used_bytes(),
             cpu_permille: (cpu_us.saturating_sub(before.cpu_us.unwrap_or(cpu_us)) / millis) as u32,
             accesses: Vec::new(),

@@ -1,7 +1,7 @@
 //! Reads of a local replica's state that need mutable access, but neither a proposal nor a leader. These
 //! reads change no replicated data. Their results may be stale, and the caller must allow for that.
 
-use crate::groups::MultiRaft;
+use crate::peek::Peeker;
 use base::database::ScanPosition;
 use base::{DatabaseId, GroupId, UnixMillis};
 use catalog::jobs::JobSpec;
@@ -10,7 +10,7 @@ use shard::job::listing::Listing;
 use shard::op::FetchKey;
 use shard::workspace::read_set::FetchedKey;
 
-impl MultiRaft {
+impl Peeker<'_> {
     /// Reads a database of the local replica, at its shard time.
     pub fn read_database<T>(
         &mut self,
@@ -18,19 +18,14 @@ impl MultiRaft {
         database: DatabaseId,
         read: impl FnOnce(&View<'_>) -> T,
     ) -> Option<T> {
-        let machine = &mut self.replica_mut(group)?.machine;
+        let machine = &mut self.replicas.wake(self.shared, group)?.machine;
         let now = machine.time();
         Some(read(&machine.keyspace_mut()?.database(database, now)))
     }
 
     /// Fetches a key from the local replica, as it is at `now`, unless its value is cold.
-    pub fn fetch_local(
-        &mut self,
-        group: GroupId,
-        wanted: FetchKey<'_>,
-        now: UnixMillis,
-    ) -> Option<FetchedKey> {
-        let machine = &mut self.replica_mut(group)?.machine;
+    pub fn fetch(&mut self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
+        let machine = &mut self.replicas.wake(self.shared, group)?.machine;
         let is_cold = machine.keyspace()?.is_cold(wanted.database, wanted.key);
         (!is_cold).then(|| machine.fetch(&[wanted], now))??.keys.pop()
     }
@@ -39,7 +34,9 @@ impl MultiRaft {
     /// the value lazily.
     #[inline]
     pub fn release_shared(&mut self, group: GroupId, value: SharedValue) {
-        if let Some(keyspace) = self.replica_mut(group).and_then(|replica| replica.machine.keyspace_mut()) {
+        if let Some(keyspace) =
+            self.replicas.wake(self.shared, group).and_then(|replica| replica.machine.keyspace_mut())
+        {
             keyspace.release_shared(value);
         }
     }
@@ -52,6 +49,6 @@ impl MultiRaft {
         from: ScanPosition,
         keys_max: usize,
     ) -> Option<Listing> {
-        self.replica_mut(group)?.machine.list_page(spec, from, keys_max)
+        self.replicas.wake(self.shared, group)?.machine.list_page(spec, from, keys_max)
     }
 }

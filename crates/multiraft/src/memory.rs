@@ -18,13 +18,16 @@
 //! | `catch_up` | pauses a follower whose shard has outgrown its node |
 //! | `growth` | a gateway's estimate of what a write adds |
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use crate::per_group::{GroupSet, Totals};
 use crate::replica::Replica;
 use crate::replica::split::part_to_split_off;
+use crate::shared::Shared;
+use crate::startup::identity::StoredIdentity;
 use base::{DatabaseId, GroupId, Time};
 use budgets::{Budgets, Limit};
 use catalog::memory::MemoryLimits;
+use catalog::view::CatalogView;
 use env::Env;
 use quota::Quota;
 
@@ -86,6 +89,11 @@ pub struct Memory {
     counted: [Totals; 3],
     /// The groups that may have changed since they were last counted.
     pub(crate) uncounted: GroupSet,
+    pub(crate) reports: usage::UsageReports,
+    /// The shards' reservations and claims on the free memory.
+    pub(crate) turns: grants::Turns,
+    pub(crate) spills: crate::values::Spills,
+    access_reports: accesses::AccessReports,
 }
 
 impl Memory {
@@ -185,9 +193,57 @@ impl Memory {
         let sum = |totals: &Totals| quota.groups.iter().map(|group| totals.of(*group)).sum();
         counted.map_or([0; 3], |counted| counted.each_ref().map(sum))
     }
+
+    /// Panics if a replica has changed unnoticed.
+    pub(crate) fn check_counts(&self, replicas: &Replicas, dirty: &[GroupId]) {
+        let Self { counted: [used, ..], uncounted, .. } = self;
+        for (group, state) in (0..).map(GroupId).zip(replicas.states()) {
+            let bytes = state.active().map_or(0, |replica| replica.machine.data_bytes());
+            let is_known = uncounted.contains(group) || dirty.contains(&group) || used.of(group) == bytes;
+            base::invariant!("the memory total follows every replica", is_known, "{group}");
+        }
+    }
+}
+
+/// A handle that tells how much data this node and its peers hold, and how much more fits.
+#[derive(Clone, Copy)]
+pub struct MemoryView<'a> {
+    pub(crate) memory: &'a Memory,
+    pub(crate) replicas: &'a Replicas,
+    pub(crate) view: &'a CatalogView,
+    pub(crate) identity: &'a StoredIdentity,
+}
+
+/// A handle that counts the replicas' data, reports it, and derives the quotas. It changes only `Memory`.
+pub struct Accounting<'a> {
+    memory: &'a mut Memory,
+    dirty: &'a [GroupId],
+    replicas: &'a Replicas,
+    view: &'a CatalogView,
+    identity: &'a StoredIdentity,
 }
 
 impl MultiRaft {
+    /// The accounting, for the memory that the layers above take.
+    #[inline]
+    pub fn memory_mut(&mut self) -> &mut Memory {
+        &mut self.shared.memory
+    }
+
+    /// The handle that keeps the accounting up to date.
+    #[inline]
+    pub fn accounting(&mut self) -> Accounting<'_> {
+        let Self { shared: Shared { memory, dirty, .. }, replicas, view, identity, .. } = self;
+        Accounting { memory, dirty, replicas, view, identity }
+    }
+
+    /// The capacities, forecasts and estimates that need the replicas as well as the accounting.
+    #[inline]
+    pub fn memory_view(&self) -> MemoryView<'_> {
+        let Self { shared, replicas, view, identity, .. } = self;
+        MemoryView { memory: &shared.memory, replicas, view, identity }
+    }
+
     /// The memory usage and limits of this node's replicas.
     #[inline]
     pub fn memory(&self) -> &Memory {
@@ -197,18 +253,24 @@ impl MultiRaft {
     /// Recomputes the accounting, if admission control is active.
     pub fn measure_memory(&mut self, env: &mut Env) {
         if self.shared.needs_admission(env) {
-            self.count_memory();
+            self.accounting().count();
         }
-        self.update_quotas(env);
+        self.accounting().update_quotas(env);
+    }
+}
+
+impl Accounting<'_> {
+    fn memory_view(&self) -> MemoryView<'_> {
+        MemoryView { memory: self.memory, replicas: self.replicas, view: self.view, identity: self.identity }
     }
 
     /// Counts the replicas that may have changed.
-    pub(crate) fn count_memory(&mut self) {
+    pub(crate) fn count(&mut self) {
         let Memory { counted, uncounted, used, movable, split_off, pending_growth, budgets, quotas, .. } =
-            &mut self.shared.memory;
-        self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
+            &mut *self.memory;
+        self.dirty.iter().for_each(|group| uncounted.insert(*group));
         uncounted.retain(|group| {
-            let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
+            let replica = self.replicas.get(group);
             let pending = replica.into_iter().flat_map(|it| it.proposals.memory());
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.growth, sum.1 + it.freed));
             let parts = [replica.map_or(0, |replica| replica.machine.data_bytes()), growth, freed];
@@ -219,7 +281,7 @@ impl MultiRaft {
             split_off.set(
                 group,
                 replica
-                    .and_then(|it| part_to_split_off(it.group, &it.machine, &self.view, fixed_bytes))
+                    .and_then(|it| part_to_split_off(it.group, &it.machine, self.view, fixed_bytes))
                     .unwrap_or(0),
             );
             budgets.count(group, replica);
@@ -228,21 +290,10 @@ impl MultiRaft {
             replica.is_some_and(|it| it.proposals.has_open_batch())
         });
         (*used, *pending_growth) = (counted[0].sum(), counted[1].sum());
-        let memory = &mut self.shared.memory;
+        let memory = &mut *self.memory;
         for at in 0..memory.quotas.all.len() {
             let sums = memory.sums_of(&memory.quotas.all[at]);
             memory.quotas.all[at].set_sums(sums);
-        }
-    }
-
-    /// Panics if a replica has changed unnoticed.
-    pub(crate) fn check_memory(&self) {
-        let Memory { counted: [used, ..], uncounted, .. } = &self.shared.memory;
-        for (group, state) in (0..).map(GroupId).zip(&self.replicas) {
-            let bytes = state.active().map_or(0, |replica| replica.machine.data_bytes());
-            let is_known =
-                uncounted.contains(group) || self.shared.dirty.contains(&group) || used.of(group) == bytes;
-            base::invariant!("the memory total follows every replica", is_known, "{group}");
         }
     }
 }

@@ -3,100 +3,135 @@
 //! while such an observer is attached.
 
 use crate::groups::MultiRaft;
-use crate::key_changes::KeyChange;
-use crate::shared::Shared;
 use base::database::EventClasses;
+use base::{GroupId, MappingEpoch};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use env::Env;
+use env::api::ClientId;
 use env::request::ReplyTicket;
 use env::trace::record::TraceEvent;
+use key_changes::KeyChange;
 use shard::StateMachine;
 use shard::change_stream::AppliedChange;
+use std::collections::BTreeMap;
 
-pub(crate) mod commit_notify;
+mod commit_notify;
+pub mod key_changes;
 pub(crate) mod slow_ops;
 
 /// The most keyspace events that wait for the catalog.
 const HELD_EVENTS_MAX: usize = 100_000;
 
-impl MultiRaft {
+/// The replicas' activity that the front end's observers have yet to take.
+#[derive(Debug, Default)]
+pub struct Observers {
     /// Whether any client of this node has CLIENT TRACKING on.
+    is_tracking: bool,
+    /// Keys changed in local replicas, collected while `is_tracking`.
+    key_changes: Vec<KeyChange>,
+    /// The clients of forwarded writes in flight, by group and sequence. Kept while `is_tracking`, for
+    /// NOLOOP.
+    noloop_writers: BTreeMap<(GroupId, u64), ClientId>,
+    /// Whether a Redis replica is attached to this node's replication stream.
+    is_streaming: bool,
+    /// Changes applied by local replicas, collected while `is_streaming`.
+    stream_changes: Vec<AppliedChange>,
+    event_classes: EventClasses,
+    /// Keyspace events of local leaders, waiting to be published.
+    keyspace_events: Vec<keyspace::keyspace::Event>,
+    /// The newest mapping epoch by which the operations behind `keyspace_events` were routed.
+    events_epoch: MappingEpoch,
+    /// Whether a replica can't emit the events of entries that it has proposed, and that may be committed.
+    has_lost_events: bool,
+    /// Slow operations of this node's clients, encoded, waiting to enter the slow log.
+    slow_ops: Vec<(ReplyTicket, Bytes, Vec<TraceEvent>)>,
+    commit_notify: commit_notify::CommitSubscribers,
+}
+
+impl MultiRaft {
+    /// The observers, to attach them and to take what has been recorded for them.
     #[inline]
-    pub fn is_tracking(&self) -> bool {
-        self.shared.is_tracking
+    pub fn observers_mut(&mut self) -> &mut Observers {
+        &mut self.shared.observers
     }
 
-    /// Starts or stops recording changed keys.
-    pub fn set_tracking(&mut self, env: &mut Env, is_tracking: bool) {
-        self.shared.is_tracking = is_tracking;
-        self.shared.tick_commit_subscriptions(env);
-        if !is_tracking {
-            self.shared.noloop_writers.clear();
-        }
-    }
-
-    /// Asks the leaders to report their commits at once, so that the local replicas apply them without delay.
-    pub fn subscribe_to_commits(&mut self, env: &mut Env) {
-        self.shared.subscribe_to_commits(env);
-    }
-
-    /// Records that any key may have changed.
-    pub fn report_unknown_changes(&mut self) {
-        self.shared.key_changes.push(KeyChange::anything());
-    }
-
-    /// Takes the keys that have changed in the local replicas.
+    /// The state of the observers.
     #[inline]
-    pub fn take_key_changes(&mut self) -> Vec<KeyChange> {
-        std::mem::take(&mut self.shared.key_changes)
-    }
-
-    /// Starts or stops recording applied changes for the replication stream.
-    pub fn set_streaming(&mut self, is_streaming: bool) {
-        self.shared.is_streaming = is_streaming;
-        if !is_streaming {
-            self.shared.stream_changes = Vec::new();
-        }
-    }
-
-    /// Takes the changes for the replication stream.
-    pub fn take_stream_changes(&mut self) -> Vec<AppliedChange> {
-        std::mem::take(&mut self.shared.stream_changes)
-    }
-
-    /// Takes the keyspace events of the shards led here.
-    #[inline]
-    pub fn take_keyspace_events(&mut self) -> Vec<keyspace::keyspace::Event> {
-        let events = &mut self.shared.keyspace_events;
-        // Hold events back while the catalog lags. An event names its database's index, and a gateway may
-        // have learnt of a swap before this node.
-        if self.shared.events_epoch <= self.view.swaps.epoch().next() {
-            return std::mem::take(events);
-        }
-        let others = events.extract_if(.., |event| !is_consistent(event.database)).collect();
-        if events.len() > HELD_EVENTS_MAX {
-            (*events, self.shared.has_lost_events) = (Vec::new(), true);
-        }
-        others
+    pub fn observers(&self) -> &Observers {
+        &self.shared.observers
     }
 
     /// Whether keyspace events may have been lost since the last call.
     #[inline]
     pub fn take_lost_events(&mut self) -> bool {
-        self.shared.is_loaded
-            && std::mem::take(&mut self.shared.has_lost_events)
-            && self.shared.event_classes != EventClasses::default()
+        let Observers { has_lost_events, event_classes, .. } = &mut self.shared.observers;
+        self.shared.is_loaded && std::mem::take(has_lost_events) && *event_classes != EventClasses::default()
+    }
+}
+
+impl Observers {
+    /// Whether any client of this node has CLIENT TRACKING on.
+    #[inline]
+    pub fn is_tracking(&self) -> bool {
+        self.is_tracking
+    }
+
+    /// Starts or stops recording changed keys.
+    pub fn set_tracking(&mut self, env: &mut Env, is_tracking: bool) {
+        self.is_tracking = is_tracking;
+        self.tick_commit_subscriptions(env);
+        if !is_tracking {
+            self.noloop_writers.clear();
+        }
+    }
+
+    /// Records that any key may have changed.
+    pub fn report_unknown_changes(&mut self) {
+        self.key_changes.push(KeyChange::anything());
+    }
+
+    /// Takes the keys that have changed in the local replicas.
+    #[inline]
+    pub fn take_key_changes(&mut self) -> Vec<KeyChange> {
+        std::mem::take(&mut self.key_changes)
+    }
+
+    /// Starts or stops recording applied changes for the replication stream.
+    pub fn set_streaming(&mut self, is_streaming: bool) {
+        self.is_streaming = is_streaming;
+        if !is_streaming {
+            self.stream_changes = Vec::new();
+        }
+    }
+
+    /// Takes the changes for the replication stream.
+    pub fn take_stream_changes(&mut self) -> Vec<AppliedChange> {
+        std::mem::take(&mut self.stream_changes)
+    }
+
+    /// Takes the keyspace events of the shards led here. `epoch` is the mapping epoch of the local catalog.
+    #[inline]
+    pub fn take_keyspace_events(&mut self, epoch: MappingEpoch) -> Vec<keyspace::keyspace::Event> {
+        let events = &mut self.keyspace_events;
+        // Hold events back while the catalog lags. An event names its database's index, and a gateway may
+        // have learnt of a swap before this node.
+        if self.events_epoch <= epoch.next() {
+            return std::mem::take(events);
+        }
+        let others = events.extract_if(.., |event| !is_consistent(event.database)).collect();
+        if events.len() > HELD_EVENTS_MAX {
+            (*events, self.has_lost_events) = (Vec::new(), true);
+        }
+        others
     }
 
     /// Takes the slow operations of this node's clients, each encoded and with its timeline.
     #[inline]
     pub fn take_slow_ops(&mut self) -> Vec<(ReplyTicket, Bytes, Vec<TraceEvent>)> {
-        std::mem::take(&mut self.shared.slow_ops)
+        std::mem::take(&mut self.slow_ops)
     }
-}
 
-impl Shared {
     /// Drains a leader's keyspace events and its hit and miss counts.
     #[inline]
     pub(crate) fn collect_events(&mut self, env: &mut Env, machine: &mut StateMachine) {
@@ -110,10 +145,36 @@ impl Shared {
         }
     }
 
-    /// Reports a change that the replication stream can't express. Attached replicas must resync.
-    pub(crate) fn break_stream(&mut self, why: &'static str) {
-        if self.is_streaming {
-            self.stream_changes.push(AppliedChange::lost(why));
-        }
+    /// Tells tracking clients and attached Redis replicas that they will miss changes. The clients must drop
+    /// their caches, and the replicas must resync.
+    pub(crate) fn report_gap(&mut self, why: &'static str) {
+        self.key_changes.extend(self.is_tracking.then(KeyChange::anything));
+        self.stream_changes.extend(self.is_streaming.then(|| AppliedChange::lost(why)));
+    }
+
+    /// Records changes for the replication stream.
+    pub(crate) fn record_for_stream(&mut self, changes: impl IntoIterator<Item = AppliedChange>) {
+        self.stream_changes.extend(changes);
+    }
+
+    #[inline]
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.is_streaming
+    }
+
+    /// The enabled classes of keyspace events (`notify-keyspace-events`).
+    #[inline]
+    pub fn event_classes(&self) -> EventClasses {
+        self.event_classes
+    }
+
+    pub(crate) fn set_event_classes(&mut self, classes: EventClasses) {
+        self.event_classes = classes;
+    }
+
+    /// Records whether a replica has failed to emit keyspace events.
+    #[inline]
+    pub(crate) fn record_lost_events(&mut self, are_lost: bool) {
+        self.has_lost_events |= are_lost;
     }
 }

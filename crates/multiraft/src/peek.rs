@@ -1,16 +1,18 @@
 //! Lets optimistic transactions *peek*: read the local replicas directly, leaders and followers alike,
 //! without a lease or a lock. A peeked value may be stale, so the transaction must validate it.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
+use crate::shared::Shared;
 use crate::values::reads::{Reader, start_if_cold};
 use base::{DatabaseId, GroupId, UnixMillis};
+use catalog::view::CatalogView;
 use env::request::Waiter;
 use env::{Env, Io};
 use shard::lock_set::DatabaseKey;
 use shard::op::{FetchKey, FetchLevel, Op};
 use shard::prefetch::{TRANSACTION_KEYS_MAX, prefetch_all};
-use shard::workspace::needs::Replicas;
+use shard::workspace::needs;
 use shard::workspace::read_set::FetchedKey;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -26,7 +28,7 @@ struct Policy {
 /// The replicas while a script runs. Lua's callbacks can't borrow, so the replicas are moved here and back.
 #[derive(Debug)]
 struct LentReplicas {
-    replicas: RefCell<Vec<ReplicaState>>,
+    replicas: RefCell<Replicas>,
     policy: Policy,
     has_read_follower: Cell<bool>,
 }
@@ -43,32 +45,60 @@ impl Policy {
     }
 }
 
-impl Replicas for LentReplicas {
+impl needs::Replicas for LentReplicas {
     fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
         let mut replicas = self.replicas.borrow_mut();
-        let replica =
-            replicas.get_mut(group.0 as usize)?.active_mut().filter(|replica| self.policy.allows(replica))?;
+        let replica = replicas.get_mut(group).filter(|replica| self.policy.allows(replica))?;
         self.has_read_follower.set(self.has_read_follower.get() || !replica.is_serving());
         replica.machine.set_clock(self.policy.wall?);
         replica.machine.peek(wanted, now)
     }
 }
 
+/// A handle that reads the local replicas without their leaders. It changes no replicated data.
+pub struct Peeker<'a> {
+    pub(crate) replicas: &'a mut Replicas,
+    pub(crate) shared: &'a mut Shared,
+    pub(crate) view: &'a CatalogView,
+}
+
 impl MultiRaft {
-    /// Whether the local replica of a shard can be read.
-    pub fn can_peek(&self, env: &Env, group: GroupId) -> bool {
-        self.replica(group).is_some_and(|replica| Policy::of(env).allows(replica))
+    /// The handle for reads that may be stale.
+    #[inline]
+    pub fn peeker(&mut self) -> Peeker<'_> {
+        let Self { replicas, shared, view, .. } = self;
+        Peeker { replicas, shared, view }
     }
 
+    /// Prefetches the keys that scripts are about to read into the CPU cache.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = (DatabaseId, &'a [u8])>) {
+        prefetch_all(keys.take(TRANSACTION_KEYS_MAX).map(|(database, key)| {
+            self.replica(self.view.group_of(database, key))?.machine.keyspace()?.prefetch(database, key)
+        }));
+    }
+}
+
+impl Replicas {
+    /// Whether the local replica of a shard can be read.
+    pub fn can_peek(&self, env: &Env, group: GroupId) -> bool {
+        self.get(group).is_some_and(|replica| Policy::of(env).allows(replica))
+    }
+}
+
+impl Peeker<'_> {
     /// Whether a local follower has a key that could be peeked if its value weren't cold.
     pub fn can_peek_cold(&mut self, env: &Env, (database, key): &DatabaseKey, now: UnixMillis) -> bool {
         let group = self.view.group_of(*database, key);
         let wanted = FetchKey { database: *database, key, level: FetchLevel::Metadata };
-        self.cold_bytes(*database, key).is_some()
-            && self.can_peek(env, group)
-            && !self.is_serving(group)
+        self.replicas.get(group).and_then(|it| it.machine.keyspace()?.cold_bytes(*database, key)).is_some()
+            && self.replicas.can_peek(env, group)
+            && !self.replicas.is_serving(group)
             && !self.shared.values.is_stalled(env.now())
-            && self.replica_mut(group).and_then(|it| it.machine.peek(wanted, now)?.content).is_some()
+            && self
+                .replicas
+                .wake(self.shared, group)
+                .and_then(|it| it.machine.peek(wanted, now)?.content)
+                .is_some()
     }
 
     /// Loads keys from a local follower's disk. `can_peek_cold` must just have accepted each key. The waiter
@@ -88,29 +118,22 @@ impl MultiRaft {
         });
         let op = Op::Fetch(wanted.collect(), Default::default());
         let (cx, reader) = (&mut self.shared.context(io), (group, Reader::Waiter(waiter)));
-        let replica = self.replicas[group.0 as usize].active_mut();
+        let replica = self.replicas.get_mut(group);
         let has_started = replica.is_some_and(|it| start_if_cold(&mut it.machine, cx, reader, &op, now));
         base::invariant!("the values that are peeked from the disk are cold", has_started);
-        self.shared.subscribe_to_commits(io.env);
-    }
-
-    /// Prefetches the keys that scripts are about to read into the CPU cache.
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = (DatabaseId, &'a [u8])>) {
-        prefetch_all(keys.take(TRANSACTION_KEYS_MAX).map(|(database, key)| {
-            self.replica(self.view.group_of(database, key))?.machine.keyspace()?.prefetch(database, key)
-        }));
+        self.shared.observers.subscribe_to_commits(io.env);
     }
 
     /// Lends the local replicas to `read`, which must not keep them.
-    pub fn lend_replicas<T>(&mut self, env: &mut Env, read: impl FnOnce(Rc<dyn Replicas>) -> T) -> T {
-        let replicas = RefCell::new(std::mem::take(&mut self.replicas));
+    pub fn lend_replicas<T>(&mut self, env: &mut Env, read: impl FnOnce(Rc<dyn needs::Replicas>) -> T) -> T {
+        let replicas = RefCell::new(std::mem::take(self.replicas));
         let lent =
             Rc::new(LentReplicas { replicas, policy: Policy::of(env), has_read_follower: Cell::new(false) });
         let result = read(lent.clone());
-        self.replicas = lent.replicas.take();
+        *self.replicas = lent.replicas.take();
         if lent.has_read_follower.get() {
             // A follower that is a heartbeat behind would fail the next transaction's validation.
-            self.shared.subscribe_to_commits(env);
+            self.shared.observers.subscribe_to_commits(env);
         }
         result
     }

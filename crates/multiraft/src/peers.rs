@@ -16,7 +16,7 @@ use shard::wait::WaitToken;
 pub(crate) mod addresses;
 mod clock_skew;
 pub(crate) mod distance;
-mod heartbeat;
+pub(crate) mod heartbeat;
 pub(crate) mod leaders;
 mod links;
 
@@ -32,12 +32,7 @@ impl MultiRaft {
                 batch.0.into_iter().for_each(|(group, it)| self.handle_raft_message(io, from, group, it))
             }
             PeerMessage::Heartbeat(heartbeat) => self.handle_heartbeat(io.env, from, heartbeat),
-            PeerMessage::Majority(majority)
-                if self.shared.majorities.insert(from, majority) != Some(majority) =>
-            {
-                let led = self.shared.leaders.iter_mut().filter(|hint| hint.node == Some(from));
-                led.for_each(|hint| hint.majority = Some(majority));
-            }
+            PeerMessage::Majority(majority) => self.shared.leaders.record_majority(from, majority),
             PeerMessage::AddressChanged(addresses) => self.handle_address_change(io, from, addresses),
             PeerMessage::Located(peer) => self.handle_address_hint(io.env, peer),
             PeerMessage::Health(health) => {
@@ -46,7 +41,7 @@ impl MultiRaft {
             PeerMessage::Allowance(allowance) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_allowance(allowance));
             }
-            PeerMessage::Memory(report) => self.handle_usage(io.env, from, *report),
+            PeerMessage::Memory(report) => self.shared.memory.handle_usage(io.env, from, *report),
             PeerMessage::IndexProbe(probe) if let Some(replica) = self.replica(probe.group) => {
                 handle_index_probe(replica.group, &replica.machine, io.env, from, &probe)
             }
@@ -55,8 +50,8 @@ impl MultiRaft {
                     replica.index_probes.handle_answer(io.env.now(), from, built);
                 }
             }
-            PeerMessage::PinQuestion(question) => self.handle_pin_question(io, from, question),
-            PeerMessage::PinAnswer(answer) => self.handle_pin_answer(io, from, answer),
+            PeerMessage::PinQuestion(question) => self.indexer().handle_pin_question(io, from, question),
+            PeerMessage::PinAnswer(answer) => self.indexer().handle_pin_answer(io, from, answer),
             PeerMessage::MemberRemoved => self.handle_removal_notice(io.env, from),
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
@@ -71,7 +66,7 @@ impl MultiRaft {
                 self.handle_read_started(io, from, group, id)
             }
             PeerMessage::Ping(sent_at) => io.env.send(from, &PeerMessage::Pong(sent_at)),
-            PeerMessage::Pong(sent_at) => self.handle_pong(io.env, from, sent_at),
+            PeerMessage::Pong(sent_at) => self.distance.handle_pong(io.env, from, sent_at),
             PeerMessage::Distances(report) => _ = self.distance.handle_report(from, &report),
             PeerMessage::Request(request) => self.handle_forwarded_request(io, from, request),
             PeerMessage::Reply(reply) if reply.session == io.env.session() => {
@@ -87,20 +82,20 @@ impl MultiRaft {
             PeerMessage::Chunk { id, bytes } => self.handle_snapshot_chunk(io, from, id, bytes),
             PeerMessage::Removed { group, replica } => self.handle_replica_removed(io, group, replica),
             PeerMessage::CheckMembership { group, replica }
-                if replica.node == from && self.excludes(group, replica) =>
+                if replica.node == from && self.replicas.excludes(group, replica) =>
             {
                 io.env.send(from, &PeerMessage::Removed { group, replica });
             }
             PeerMessage::Waits { group, session, message } if session.node == from => {
-                self.handle_wait_message(io, group, session, message)
+                self.waits().handle_message(io, group, session, message)
             }
             PeerMessage::CancelWait { group, session, id } if session.node == from => {
-                self.cancel_wait(io, io.env.me(), group, WaitToken { session, id })
+                self.waits().cancel(io, io.env.me(), group, WaitToken { session, id })
             }
             PeerMessage::WaitRetried { group, session, id } if session.node == from => {
-                self.report_wait_retried(io, io.env.me(), group, WaitToken { session, id })
+                self.waits().report_retried(io, io.env.me(), group, WaitToken { session, id })
             }
-            PeerMessage::Value(message) => self.handle_value_message(io, from, message),
+            PeerMessage::Value(message) => self.cold_values().handle_message(io, from, message),
             PeerMessage::WantCommitNotify => self.handle_commit_subscription(io.env, from),
             _ => {}
         }
@@ -119,29 +114,28 @@ impl MultiRaft {
             return;
         }
         if group.is_meta() && matches!(message.body, raft::Body::Heartbeat { .. }) {
-            self.align_heartbeat(io.env);
+            self.heartbeats.align(io.env);
         }
         self.ensure_group(io.env, group);
-        let index = group.0 as usize;
-        match &mut self.replicas[index] {
-            _ if self.quarantined.contains(&group) => {}
+        match &mut self.replicas[group] {
+            _ if self.identity.is_quarantined(group) => {}
             state if state.is_starting() => {}
             ReplicaState::Active(replica) if replica.id() == message.to => {
                 let sender = message.from;
                 replica.handle_message(&mut self.shared.context(io), message);
-                if self.excludes(group, sender) {
+                if self.replicas.excludes(group, sender) {
                     io.env.send(from, &PeerMessage::Removed { group, replica: sender });
                 }
             }
             _ if self.shared.children.depend_on(group) => {}
             _ => {
-                if self.generations.get(&group).is_none_or(|last| message.to.generation > *last) {
+                if self.identity.is_unused(group, message.to) {
                     self.create_replica(io, group, message.to);
                     // The first election of a new shard may precede this node's own split.
                     if self.view.known && group > self.view.local_group {
                         self.shorten_embargo(io.env, group);
                     }
-                    if let Some(replica) = self.replicas[index].active_mut() {
+                    if let Some(replica) = self.replicas.get_mut(group) {
                         replica.step(&mut self.shared.context(io), RaftInput::Message(message));
                     }
                 }

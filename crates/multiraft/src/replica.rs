@@ -399,7 +399,7 @@ impl Replica {
             if !self.defers_batch(cx.env) {
                 self.propose(cx);
             }
-            cx.shared.commit_notify.nodes().for_each(|node| self.raft.announce_commit(node));
+            cx.shared.observers.commit_subscribers().for_each(|node| self.raft.announce_commit(node));
             self.raft.flush(cx.env.now(), &mut self.effects);
             if self.effects.is_empty() {
                 if had_effects {
@@ -479,7 +479,7 @@ impl Replica {
                 cx.env.record_event(NodeEvent::Elected(self.group, term));
             }
         }
-        cx.shared.update_leader_hint(cx.env, self.group, term, leader.map(|replica| replica.node));
+        cx.shared.leaders.update(cx.env, self.group, term, leader.map(|replica| replica.node));
         self.clock.cancel_take_over();
         self.split.lose_leadership();
         self.follower().forward_all_reads(cx);

@@ -3,21 +3,16 @@
 //! A replica calls no layer above it. It replies to a local client through the `ReplySink`, and leaves every
 //! other result in one of the queues here.
 
-use crate::key_changes::KeyChange;
 use crate::memory::Memory;
-use crate::observers::commit_notify::CommitSubscribers;
-use crate::peers::leaders::LeaderHint;
+use crate::observers::Observers;
+use crate::peers::leaders::LeaderHints;
 use crate::per_group::{GroupSet, Totals};
-use base::database::EventClasses;
 use base::{GroupId, NodeId, SessionId, Time};
 use bytes::Bytes;
-use env::api::ClientId;
-use env::request::{Outcome, ReplyTicket, Waiter};
+use env::request::{Outcome, Waiter};
 use env::trace::propagation::SpanId;
-use env::trace::record::TraceEvent;
 use env::wire::{ForwardReply, ForwardResult, PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use env::{Env, Io, ReplySink};
-use shard::change_stream::AppliedChange;
 use shard::workspace::read_set;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,12 +21,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(crate) struct Shared {
     /// No group begins a snapshot before this time, because the last snapshot ran out of disk space.
     pub(crate) snapshot_retry_at: Time,
-    /// Leader hints, indexed by group.
-    pub(crate) leaders: Vec<LeaderHint>,
-    /// The groups whose hint has `missing_since`.
-    pub(crate) leaderless: BTreeSet<GroupId>,
-    /// The quorum size that each peer has last reported for the groups that it leads.
-    pub(crate) majorities: BTreeMap<base::NodeId, u32>,
+    pub(crate) leaders: LeaderHints,
+    pub(crate) observers: Observers,
     /// The groups in which something has happened since the last tick.
     pub(crate) woken: GroupSet,
     /// The size of each replica's backlog, as of the last tick that looked at it.
@@ -47,33 +38,12 @@ pub(crate) struct Shared {
     pub(crate) children: crate::groups::children::Children,
     /// Groups that must be flushed.
     pub(crate) dirty: Vec<GroupId>,
-    /// Peers that have subscribed to immediate commit notifications.
-    pub(crate) commit_notify: CommitSubscribers,
-    /// Keyspace events of local leaders, waiting to be published.
-    pub(crate) keyspace_events: Vec<keyspace::keyspace::Event>,
-    /// The newest mapping epoch by which the operations behind `keyspace_events` were routed.
-    pub(crate) events_epoch: base::MappingEpoch,
-    /// Whether a replica can't emit the events of entries that it has proposed, and that may be committed.
-    pub(crate) has_lost_events: bool,
-    /// Whether the node has stopped answering LOADING, and so knows settings such as `event_classes`.
+    /// Whether the node has stopped answering LOADING, and so knows settings such as the event classes.
     pub(crate) is_loaded: bool,
-    /// The enabled event classes (`notify-keyspace-events`).
-    pub(crate) event_classes: EventClasses,
     /// The thresholds by which OBJECT ENCODING names encodings.
     pub(crate) encodings: keyspace::Encodings,
     /// The memory usage and limits of this node's replicas.
     pub(crate) memory: Memory,
-    /// The shards' reservations and claims on the free memory.
-    pub(crate) turns: crate::memory::grants::Turns,
-    /// Keys changed in local replicas, collected while `is_tracking`.
-    pub(crate) key_changes: Vec<KeyChange>,
-    /// Whether any client of this node has CLIENT TRACKING on.
-    pub(crate) is_tracking: bool,
-    /// The clients of forwarded writes in flight, by group and sequence. Kept while `is_tracking`, for
-    /// NOLOOP.
-    pub(crate) noloop_writers: BTreeMap<(GroupId, u64), ClientId>,
-    /// Slow operations of this node's clients, encoded, waiting to enter the slow log.
-    pub(crate) slow_ops: Vec<(ReplyTicket, Bytes, Vec<TraceEvent>)>,
     /// Blocked clients of this node that a local leader has woken.
     pub(crate) wakeups: Vec<u64>,
     /// The digests that this node has asked its own replicas for.
@@ -85,26 +55,19 @@ pub(crate) struct Shared {
     pub(crate) long_reads: BTreeSet<(GroupId, SessionId, u64)>,
     /// For each gateway, the last group that had a turn when its link was drained.
     pub(crate) last_resumed: BTreeMap<NodeId, GroupId>,
-    /// The shards' parts of searches that run on another thread, and when each is cancelled.
-    pub(crate) search_deadlines: Vec<(base::Time, search::task::Cancellation)>,
     /// Two-phase commit messages waiting to be delivered.
     pub(crate) txn_messages: VecDeque<TxnMessage>,
     pub(crate) served_reads: crate::replica::large_parts::ServedReads,
-    /// Changes applied by local replicas, collected while `is_streaming`.
-    pub(crate) stream_changes: Vec<AppliedChange>,
-    /// Whether a Redis replica is attached to this node's replication stream.
-    pub(crate) is_streaming: bool,
     /// Whether this node may lead a shard whose time is far ahead of the clocks.
     pub(crate) has_time_ahead: bool,
     /// Whether it is known that no continuous backup needs the applied entries.
     pub(crate) skips_backlog: bool,
-    pub(crate) established_indexes: crate::indexes::Established,
+    pub(crate) searches: crate::indexes::Searches,
     pub(crate) values: crate::values::Values,
     pub(crate) confirmations: crate::confirmations::Confirmations,
     pub(crate) follower_reads: crate::follower_reads::FollowerReads,
     /// The log index of the catalog that this node's view reflects.
     pub(crate) catalog_index: base::Index,
-    pub(crate) access_reports: crate::memory::accesses::AccessReports,
 }
 
 /// A replica's context for one call: the environment, the clients and the shared state.
@@ -142,7 +105,7 @@ impl Shared {
                 None => ForwardResult::Rejected(read_set::too_large()),
             },
             Outcome::Rejected(error) => ForwardResult::Rejected(error.to_resp()),
-            Outcome::NotLeader(_) => ForwardResult::NotLeader(self.leader_hint(env, group)),
+            Outcome::NotLeader(_) => ForwardResult::NotLeader(self.leaders.fresh_leader(env, group)),
             Outcome::OutOfOrder => ForwardResult::OutOfOrder,
             Outcome::Unknown => ForwardResult::Unknown,
         };

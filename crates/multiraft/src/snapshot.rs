@@ -2,7 +2,8 @@
 //! loaded from disk in `load`, repaired in `repair`, and kept for readers in `export` and `backup`. This
 //! module holds a replica's `Snapshots`, and schedules their creation.
 
-use crate::groups::MultiRaft;
+use crate::disk::DiskState;
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::split::SplitState;
 use base::{GroupId, Index, Time};
@@ -14,7 +15,7 @@ use install::{PartialSnapshot, SnapshotInstall};
 use shard::StateMachine;
 use storage::SnapshotRecord;
 
-mod backup;
+pub(crate) mod backup;
 mod chunks;
 pub(crate) mod create;
 mod export;
@@ -159,8 +160,8 @@ impl MultiRaft {
     pub(crate) fn tick_snapshots(&mut self, io: &mut Io) {
         let log_bytes_max = io.env.config().log_bytes_max;
         let mut in_progress = false;
-        for group in self.due_groups() {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+        for group in self.ticks.due() {
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             // An export may have started several snapshots.
             if !in_progress {
                 replica.snapshots.advance(&mut replica.machine, &mut self.shared.context(io));
@@ -168,14 +169,14 @@ impl MultiRaft {
             in_progress |= replica.is_snapshotting();
         }
         // Round robin, so that a replica that is always due doesn't starve the others.
-        let (last, may_grow) = (self.last_snapshotted, self.snapshots_may_grow(io.env));
+        let (last, may_grow) = (self.disk.last_snapshotted, self.replicas.snapshots_may_grow(io.env));
         let (later, earlier) =
-            (self.due_groups().filter(|it| *it > last), self.due_groups().filter(|it| *it <= last));
+            (self.ticks.due().filter(|it| *it > last), self.ticks.due().filter(|it| *it <= last));
         for group in later.chain(earlier) {
             if in_progress {
                 return;
             }
-            let replica = self.replicas[group.0 as usize].active_mut().filter(|replica| {
+            let replica = self.replicas.get_mut(group).filter(|replica| {
                 may_grow
                     || replica.snapshots.growth(&replica.machine) == 0
                     || frees_spill_files(&replica.machine, io.env)
@@ -185,31 +186,35 @@ impl MultiRaft {
             in_progress =
                 replica.snapshot_starter().begin_if_due(&mut self.shared.context(io), log_bytes_max, pinned);
             if in_progress {
-                self.last_snapshotted = group;
+                self.disk.last_snapshotted = group;
                 self.shared.wake(group);
             }
         }
     }
+}
 
+impl DiskState {
     /// Whether the WAL, which has just reached this many segments, is worth a snapshot of every group. These
     /// snapshots rewrite all data. So the WAL may first grow to half the data's size, unless the disk would
     /// then lack room for the snapshots.
-    pub(crate) fn is_wal_long(&self, env: &Env, segments: u32) -> bool {
+    pub(crate) fn is_wal_long(&self, replicas: &Replicas, env: &Env, segments: u32) -> bool {
         if segments <= env.config().log_segments_max {
             return false;
         }
         let data_bytes: u64 =
-            self.replicas().map(|it| it.snapshots.bytes + it.snapshots.growth(&it.machine)).sum();
-        let full_bytes = self.disk.log_bytes / u64::from(segments) * u64::from(segments - 1);
+            replicas.iter().map(|it| it.snapshots.bytes + it.snapshots.growth(&it.machine)).sum();
+        let full_bytes = self.log_bytes / u64::from(segments) * u64::from(segments - 1);
         let lacks_room = env.system_stats().disk_free_bytes.is_some_and(|free| free < data_bytes);
         !env.config().log_grows_with_data || lacks_room || full_bytes >= data_bytes / 2
     }
+}
 
+impl Replicas {
     /// Whether a new snapshot may be larger than its predecessor. The log is freed only when all groups have
     /// new snapshots. On a full disk, a round that can't be completed would take the space that the smaller
     /// snapshots after a deletion need.
     fn snapshots_may_grow(&self, env: &Env) -> bool {
-        let replicas = || self.replicas();
+        let replicas = || self.iter();
         let growth = || replicas().map(|it| it.snapshots.growth(&it.machine)).sum::<u64>();
         let largest = || replicas().map(|replica| replica.snapshots.bytes).max().unwrap_or(0);
         !env.disk().lacks_space() || growth() + largest() <= env.system_stats().disk_free_bytes.unwrap_or(0)

@@ -2,7 +2,7 @@
 //! node's own metadata first, and `barrier` tells when its catalog has caught up.
 
 use crate::groups::children::PARENT_LOST;
-use crate::groups::{MultiRaft, ReplicaState, make_raft};
+use crate::groups::{MultiRaft, ReplicaState, Replicas, make_raft};
 use crate::replica::Replica;
 use crate::snapshot::load::SnapshotLoader;
 use base::codec::Encode;
@@ -62,7 +62,7 @@ impl MultiRaft {
         self.shared.children.recover(&mut groups);
         for (group, mut recovered) in groups {
             self.ensure_group(io.env, group);
-            if self.quarantined.contains(&group) && !group.is_meta() {
+            if self.identity.is_quarantined(group) && !group.is_meta() {
                 continue;
             }
             let id = recovered.replica;
@@ -86,7 +86,7 @@ impl MultiRaft {
                         false => Source::Snapshot(Box::new(SnapshotLoader::begin(io.env, group, id, record))),
                     };
                     let loading = LoadingReplica { id, recovered, source };
-                    self.replicas[group.0 as usize] = ReplicaState::Loading(Box::new(loading));
+                    self.replicas[group] = ReplicaState::Loading(Box::new(loading));
                     self.shared.wake(group);
                 }
                 None => self.activate_loaded(
@@ -104,7 +104,7 @@ impl MultiRaft {
     /// Activates a replica whose state has been loaded.
     pub(crate) fn finish_loading(&mut self, env: &mut Env, group: GroupId, machine: StateMachine) {
         let ReplicaState::Loading(loading) =
-            std::mem::replace(&mut self.replicas[group.0 as usize], ReplicaState::Absent)
+            std::mem::replace(&mut self.replicas[group], ReplicaState::Absent)
         else {
             return;
         };
@@ -154,7 +154,7 @@ impl MultiRaft {
         if record.is_inherited() {
             replica.raft.begin_inherited_log();
         }
-        if self.quarantined.contains(&group) {
+        if self.identity.is_quarantined(group) {
             replica.raft.mark_contradicted(env.now());
         }
         replica.snapshots.add_log_bytes(log_bytes);
@@ -178,10 +178,12 @@ impl MultiRaft {
         }
         true
     }
+}
 
+impl Replicas {
     /// Logs the configured seeds that have no effect. This happens once per process, when the first engine
     /// has caught up with the catalog.
-    pub fn warn_of_ignored_seeds(&mut self, env: &mut Env) {
+    pub fn warn_of_ignored_seeds(&self, env: &mut Env) {
         let config = env.config();
         let Some(catalog) = self.catalog().filter(|_| config.host.is_none()) else { return };
         for warning in config.seeds.ignored(config.shards, catalog) {

@@ -7,7 +7,7 @@
 //! hold back the requests that have to follow its large write.
 
 use crate::forward::Forwarder;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
 use base::{GroupId, UnixMillis};
@@ -48,13 +48,13 @@ impl MultiRaft {
             "operations without a request id are never forwarded",
             !matches!(op, Op::Crdt(_) | Op::Txn(_))
         );
-        if self.reject_if_oversized(io, group, waiter, op)
+        if self.evictor().reject_if_oversized(io, group, waiter, op)
             || self.upload_if_large(io, group, waiter, op, false)
         {
             return;
         }
         self.preserve_order(io, group);
-        self.free_memory_for(io, group, op);
+        self.evictor().free_memory_for(io, group, op);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
             replica.wakeups().record_attempt(&mut self.shared.context(io), op);
             if io.env.disk().is_full() {
@@ -97,7 +97,7 @@ impl MultiRaft {
     /// Writes through the forwarder even if this node leads: only a write with a sequence number can be
     /// resolved after leadership is lost.
     pub fn write_persistently(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
-        if self.reject_if_oversized(io, group, waiter, op)
+        if self.evictor().reject_if_oversized(io, group, waiter, op)
             || self.upload_if_large(io, group, waiter, op, true)
         {
             return;
@@ -137,7 +137,7 @@ impl MultiRaft {
 
     /// Submits a read to the local replica only. The read fails unless that replica leads.
     pub fn read_local(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             replica.read(&mut self.shared.context(io), waiter, query, false, Confirmation::ByLeader);
         }
     }
@@ -184,25 +184,23 @@ impl MultiRaft {
         invocation: &Invocation<'_>,
         out: &mut Vec<u8>,
     ) {
-        let replica =
-            self.replicas[read.group.0 as usize].active_mut().expect("the replica has granted the read");
+        let replica = self.replicas.get_mut(read.group).expect("the replica has granted the read");
         let seed = if invocation.spec.is_write() { 0 } else { env.rng().next_u64() };
         replica.machine.set_clock(env.wall());
         replica.machine.read(invocation, self.shared.seeded_read_input(env, read.time, seed), out);
-        self.shared.collect_events(env, &mut replica.machine);
+        self.shared.observers.collect_events(env, &mut replica.machine);
     }
 }
 
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the
 /// group's forwarding session.
 pub(crate) fn local_leader<'a>(
-    replicas: &'a mut [ReplicaState],
+    replicas: &'a mut Replicas,
     forwarders: &[Forwarder],
     group: GroupId,
 ) -> Option<&'a mut Replica> {
-    let at = group.0 as usize;
-    if !forwarders.get(at)?.is_empty() {
+    if !forwarders.get(group.0 as usize)?.is_empty() {
         return None;
     }
-    replicas.get_mut(at)?.active_mut().filter(|replica| replica.is_serving())
+    replicas.get_mut(group).filter(|replica| replica.is_serving())
 }

@@ -1,6 +1,5 @@
 //! The surroundings in which unit tests run a component, without a cluster.
 
-use crate::peers::leaders::LeaderHint;
 use crate::shared::{Context, Shared};
 use base::{Core, Duration, GroupId, Membership, NodeId, Outbox, ReplicaId, SessionId, Time, UnixMillis};
 use env::api::{ClientId, Config};
@@ -58,7 +57,8 @@ impl TestNode {
     pub(crate) fn new() -> Self {
         let session = SessionId { node: NodeId(1), incarnation: 1 };
         let env = Env::new(Config::default(), session, Time::from_millis(1), UnixMillis(1));
-        let shared = Shared { leaders: vec![LeaderHint::default(); 2], ..Shared::default() };
+        let mut shared = Shared::default();
+        (0..2).for_each(|_| shared.leaders.add_group(env.now()));
         Self { env, shared, clients: Clients::default() }
     }
 

@@ -1,6 +1,7 @@
 //! Periodic work of the groups: timeouts, snapshots, membership and leadership.
 
 use crate::groups::MultiRaft;
+use crate::peers::leaders::Leaders;
 use base::{Duration, Time};
 use env::{Env, Io};
 use std::sync::Arc;
@@ -26,8 +27,8 @@ pub(crate) struct Ticks {
 impl MultiRaft {
     /// Periodic work of the links, the replicas and the forwarding sessions.
     pub fn tick(&mut self, io: &mut Io) {
-        self.discount_delays(io.env);
-        self.tick_election_timeout(io.env);
+        self.ticks.discount_delays(&mut self.replicas, &mut self.detector.starvation, io.env);
+        self.timekeeper().tick_election_timeout(io.env);
         if io.env.now() >= self.next_replace_check {
             self.next_replace_check = io.env.now() + REPLACE_RETRY_INTERVAL;
             self.request_lost_replicas(io);
@@ -35,25 +36,25 @@ impl MultiRaft {
         }
         self.tick_damaged_local_group(io);
         self.replace_silent_links(io);
-        self.report_start_progress(io.env);
+        self.start_progress.report(&self.replicas, self.shared.is_loaded, io.env);
         self.tick_children(io);
         self.tick_values(io);
         self.tick_snapshots(io);
         self.time_out_requests(io);
         self.tick_replicas(io);
         self.tick_shard_times(io);
-        self.tick_reclaim(io.env.now());
-        self.shared.cancel_late_searches(io.env.now());
-        self.due_groups().for_each(|group| self.tick_indexes(io.env, group));
+        self.ticks.reclaim(&mut self.replicas, &mut self.shared, io.env.now());
+        self.shared.searches.cancel_late(io.env.now());
+        self.ticks.due().for_each(|group| self.indexer().tick(io.env, group));
         self.tick_established_indexes();
-        self.tick_pin_questions(io);
-        self.due_groups().for_each(|group| self.update_timer(io.env, group.0 as usize));
-        self.tick_follower_reads(io);
+        self.indexer().tick_pin_questions(io);
+        self.ticks.due().for_each(|group| self.timers.update(&self.replicas, io.env, group));
+        self.followers().tick(io);
         self.tick_forwarders(io);
         self.detect_outage(io.env);
         self.tick_quarantine(io);
         self.detect_faults(io.env);
-        self.shared.tick_commit_subscriptions(io.env);
+        self.shared.observers.tick_commit_subscriptions(io.env);
         self.tick_capacity(io.env);
         self.tick_accesses(io.env);
         self.cancel_blocking_snapshot(io);
@@ -63,8 +64,8 @@ impl MultiRaft {
     /// Finds the shards whose time is far ahead of the clocks, and steps their time back.
     pub(crate) fn tick_shard_times(&mut self, io: &mut Io) {
         let mut is_ahead = false;
-        for group in self.due_groups() {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+        for group in self.ticks.due() {
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             if replica.tick_time(&mut self.shared.context(io)) {
                 is_ahead = true;
                 self.shared.wake(group);
@@ -73,30 +74,23 @@ impl MultiRaft {
         self.shared.has_time_ahead = is_ahead;
     }
 
-    /// Whether some shard has no leader among the members. A removed node may then have that shard's only
-    /// replica.
-    fn may_need_removed_node(&self, env: &Env) -> bool {
-        let Some(catalog) = self.catalog().filter(|_| self.view.any_removed) else { return false };
-        let mut leaders = self.view.shards.iter().map(|shard| self.leader_of(env, *shard));
-        leaders.any(|leader| leader.is_none_or(|node| catalog.is_removed(node)))
-    }
-
     fn tick_replicas(&mut self, io: &mut Io) {
         let placements = Arc::clone(&self.view.placement);
-        let stopping = self.is_stopping() || io.env.clock_skewed();
+        let stopping = self.service().is_stopping() || io.env.clock_skewed();
         // While the primary is stopping, `primary` already returns its successor.
-        let primary = self.view.leaders.together_on.and_then(|_| self.primary(io.env));
-        for group in self.due_groups() {
-            let (index, wanted) = (group.0 as usize, placements.get(&group));
+        let primary = self.view.leaders.together_on.and_then(|_| self.service().primary(io.env));
+        for group in self.ticks.due() {
+            let wanted = placements.get(&group);
             self.step_snapshot_loader(io, group, |load, env| load.tick(env, wanted));
             // The members of a split must stay until a majority of them has the new shard.
-            let is_splitting = self.replicas[index].active().is_some_and(|it| self.has_unfinished_split(it));
-            let needs_removed = group.is_meta() && self.may_need_removed_node(io.env);
+            let is_splitting = self.replica(group).is_some_and(|it| self.replicas.has_unfinished_split(it));
+            let needs_removed = group.is_meta() && self.leaders().may_need_removed_node(io.env);
             let preferred = wanted
                 .filter(|_| self.is_serving(group))
-                .and_then(|wanted| self.preferred_leader(io.env, group, wanted));
-            let rebuilding = if self.is_serving(group) { self.rebuilding_indexes(group) } else { Vec::new() };
-            let Some(replica) = self.replicas[index].active_mut() else { continue };
+                .and_then(|wanted| self.distance.preferred_leader(&self.view, io.env, group, wanted));
+            let rebuilding =
+                if self.is_serving(group) { self.indexes().rebuilding(group) } else { Vec::new() };
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             replica.tick_install(&mut self.shared.context(io), wanted);
             replica.trim_log_cache(io.env.config());
             replica.wakeups().tick(&mut self.shared.context(io));
@@ -114,5 +108,16 @@ impl MultiRaft {
                 replica.tick_leadership(&mut self.shared.context(io), preferred, &rebuilding);
             }
         }
+    }
+}
+
+impl Leaders<'_> {
+    /// Whether some shard has no leader among the members. A removed node may then have that shard's only
+    /// replica.
+    fn may_need_removed_node(&self, env: &Env) -> bool {
+        let Some(catalog) = self.replicas.catalog().filter(|_| self.view.any_removed) else { return false };
+        let mut leaders =
+            self.view.shards.iter().map(|shard| self.hints.leader_of(self.replicas, env, *shard));
+        leaders.any(|leader| leader.is_none_or(|node| catalog.is_removed(node)))
     }
 }

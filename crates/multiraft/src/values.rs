@@ -6,10 +6,11 @@
 //! `fixing` say how much fits into memory and the disk. `catching_up` tells which replicas the disk holds
 //! back.
 
-use crate::groups::{MultiRaft, ReplicaState};
-use crate::shared::Context;
+use crate::groups::{MultiRaft, ReplicaState, Replicas};
+use crate::shared::{Context, Shared};
 use base::value_file::ValueFile;
 use base::{Duration, GroupId, NodeId, Time};
+use catalog::view::CatalogView;
 use env::api::{Effect, LongWork};
 use env::wal::DiskRead;
 use env::{Env, Io};
@@ -27,6 +28,8 @@ pub(crate) mod limits;
 mod read_queue;
 pub(crate) mod reads;
 mod repair;
+
+pub(crate) use cache::Spills;
 
 /// The disk is suspected of a stall once a task has taken this long.
 const STALL_AFTER: Duration = Duration::from_secs(1);
@@ -118,7 +121,22 @@ impl ReplicaState {
     }
 }
 
+/// A handle that ends the value cache's tasks, repairs values, and keeps the replicas within the cache's
+/// size.
+pub(crate) struct ColdValues<'a> {
+    replicas: &'a mut Replicas,
+    shared: &'a mut Shared,
+    view: &'a CatalogView,
+}
+
 impl MultiRaft {
+    /// The handle of the value cache.
+    #[inline]
+    pub(crate) fn cold_values(&mut self) -> ColdValues<'_> {
+        let Self { replicas, shared, view, .. } = self;
+        ColdValues { replicas, shared, view }
+    }
+
     /// Whether any member has a value cache, as far as this node knows.
     #[inline]
     pub fn has_value_caches(&self) -> bool {
@@ -133,7 +151,7 @@ impl MultiRaft {
         file: Result<Arc<dyn ValueFile>, ReadError>,
     ) {
         match io.env.disk_reads_mut().remove(&token) {
-            Some(DiskRead::Spill(group)) => self.handle_spill_file(io, group, file),
+            Some(DiskRead::Spill(group)) => self.cold_values().handle_spill_file(io, group, file),
             Some(DiskRead::Load(group)) => {
                 self.step_snapshot_loader(io, group, |load, _| load.handle_opened(token, file.ok()))
             }
@@ -146,8 +164,37 @@ impl MultiRaft {
         }
     }
 
+    /// Retries, timeouts, and the loads for new indexes.
+    pub(crate) fn tick_values(&mut self, io: &mut Io) {
+        let own = self.memory_view().cache_usage(io.env);
+        let (nodes, me) = (&mut self.shared.values.cached_nodes, io.env.me());
+        nodes.retain(|node, _| io.env.peers().contains_key(node));
+        let peers = self.shared.memory.reports.of_peers(me).map(|(node, report)| (node, report.cache));
+        for (node, cache) in peers.chain([(me, own)]) {
+            match cache {
+                Some(cache) => nodes.insert(node, cache.loaded_bytes_max),
+                None => nodes.remove(&node),
+            };
+        }
+        if io.env.config().value_cache.is_none() {
+            return;
+        }
+        self.cold_values().tick_repairs(io);
+        reads::tick(&mut self.shared.context(io));
+        for group in self.ticks.due() {
+            if let Some(replica) = self.replicas.get_mut(group) {
+                replica.tick_damage(&mut self.shared.context(io));
+                replica.value_loader().load_indexed_values(&mut self.shared.context(io));
+            }
+            self.shared.values.touch(group);
+        }
+        self.cold_values().tick_disk_room(io.env);
+    }
+}
+
+impl ColdValues<'_> {
     /// Handles a task that has run.
-    pub(crate) fn handle_value_task(&mut self, io: &mut Io, id: u64, mut task: Box<ValueTask>) {
+    pub(crate) fn handle_task(&mut self, io: &mut Io, id: u64, mut task: Box<ValueTask>) {
         self.shared.values.answered_at = io.env.now();
         let Some(&Task { group, purpose, .. }) = self.shared.values.tasks.get(&id) else { return };
         if let Some(load) = task.load_mut() {
@@ -156,11 +203,11 @@ impl MultiRaft {
                 return self.begin_repair(io, id, group, task);
             }
         }
-        self.finish_value_task(io, id, *task);
+        self.finish_task(io, id, *task);
     }
 
     /// Ends a task that has succeeded, or has failed for good.
-    fn finish_value_task(&mut self, io: &mut Io, id: u64, mut task: ValueTask) {
+    fn finish_task(&mut self, io: &mut Io, id: u64, mut task: ValueTask) {
         let Some(Task { group, since, purpose }) = self.shared.values.tasks.remove(&id) else { return };
         if matches!(purpose, Purpose::Read(..) | Purpose::Replica(_)) {
             let took_us = io.env.now().since(since).as_micros() as u64;
@@ -173,13 +220,13 @@ impl MultiRaft {
             return self.handle_spilled(io, group, spill);
         }
         let cx: &mut Context = &mut self.shared.context(io);
-        let mut replica = self.replicas[group.0 as usize].active_mut();
+        let mut replica = self.replicas.get_mut(group);
         let fills_cache = matches!(purpose, Purpose::Replica(_))
             || matches!(&task, ValueTask::Read(it) if it.fills_cache())
-                && !cx.shared.lacks_index_memory(cx.env);
+                && !cx.shared.memory.lacks_index_memory(cx.env);
         let failure = task.load_mut().and_then(|load| load.describe_failure());
         if let Some((replica, load)) = replica.as_mut().zip(task.load_mut()) {
-            replica.values.record_load(&replica.machine, &mut replica.snapshots, cx, group, load, &self.view);
+            replica.values.record_load(&replica.machine, &mut replica.snapshots, cx, group, load, self.view);
             // A repaired value must replace its bad copy.
             if fills_cache || load.has_met_damage {
                 replica.machine.install(load);
@@ -208,32 +255,5 @@ impl MultiRaft {
             _ => {}
         }
         self.shared.values.touch(group);
-    }
-
-    /// Retries, timeouts, and the loads for new indexes.
-    pub(crate) fn tick_values(&mut self, io: &mut Io) {
-        let own = self.cache_usage(io.env);
-        let (nodes, me) = (&mut self.shared.values.cached_nodes, io.env.me());
-        nodes.retain(|node, _| io.env.peers().contains_key(node));
-        let peers = self.usage_reports.of_peers(me).map(|(node, report)| (node, report.cache));
-        for (node, cache) in peers.chain([(me, own)]) {
-            match cache {
-                Some(cache) => nodes.insert(node, cache.loaded_bytes_max),
-                None => nodes.remove(&node),
-            };
-        }
-        if io.env.config().value_cache.is_none() {
-            return;
-        }
-        self.tick_repairs(io);
-        reads::tick(&mut self.shared.context(io));
-        for group in self.due_groups() {
-            if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
-                replica.tick_damage(&mut self.shared.context(io));
-                replica.value_loader().load_indexed_values(&mut self.shared.context(io));
-            }
-            self.shared.values.touch(group);
-        }
-        self.tick_disk_room(io.env);
     }
 }

@@ -16,7 +16,7 @@ impl Node {
             self.complete_waiter(group, waiter, outcome);
             self.frontend().handle_coordinator_events();
         }
-        while let Some((waiter, result)) = self.raft.poll_cut() {
+        while let Some((waiter, result)) = self.raft.followers().poll_cut() {
             let io = &mut Io::new(&mut self.env, &mut self.connections);
             match waiter {
                 Waiter::Commit { id, .. } => self.coordinator.handle_cut(io, &mut self.raft, id, result),

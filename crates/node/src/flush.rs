@@ -57,7 +57,7 @@ impl Node {
         for digests in self.raft.take_own_digests() {
             self.handle_digests(self.env.me(), digests);
         }
-        for id in self.raft.take_wakeups() {
+        for id in self.raft.waits().take_wakeups() {
             self.frontend().blocking().handle_wakeup(id);
         }
         let io = &mut Io::new(&mut self.env, &mut self.connections);
@@ -84,7 +84,7 @@ impl Node {
         self.coordinator.flush_jobs(io, &mut self.raft);
         self.coordinator.flush_occ(io, &mut self.raft);
         self.frontend().handle_coordinator_events();
-        self.raft.flush_follower_reads(&mut Io::new(&mut self.env, &mut self.connections));
+        self.raft.followers().flush(&mut Io::new(&mut self.env, &mut self.connections));
     }
 
     /// Lets every layer act on a change of the catalog, if there was one.

@@ -86,10 +86,10 @@ impl Node {
         if self.env.isolated() || self.env.dropped_peers().contains(&from) {
             return;
         }
-        if !self.raft.record_peer_activity(&mut self.env, from, bytes.is_empty()) {
+        if !self.raft.replicas_mut().record_peer_activity(&mut self.env, from, bytes.is_empty()) {
             return;
         }
-        let (mut decoder, is_readmitted) = (Decoder::new(bytes), self.raft.is_readmitted(from));
+        let (mut decoder, is_readmitted) = (Decoder::new(bytes), self.raft.removals().is_readmitted(from));
         while !decoder.is_empty() {
             match PeerMessage::decode(&mut decoder) {
                 // A readmitted node's catalog is outdated, including the users and their passwords, so that
@@ -184,7 +184,9 @@ impl Node {
             }
             PeerMessage::RunReply(reply) => self.coordinator.queue_run_reply(reply),
 
-            PeerMessage::Accesses(it) => self.raft.handle_accesses(io.env, self.raft.view().local_group, &it),
+            PeerMessage::Accesses(it) => {
+                self.raft.replicas_mut().handle_accesses(io.env, self.raft.view().local_group, &it)
+            }
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)
             }
@@ -221,8 +223,10 @@ impl Node {
                 &Vec::from_iter(groups.into_iter().map(|it| (it, None))),
             ),
             ReadMessage::AcknowledgingRequest(id, groups) => raft.handle_grant_request(io, from, id, &groups),
-            ReadMessage::Grant(grant) => raft.handle_grant(io, from, grant),
-            ReadMessage::Accesses(group, accesses) => raft.handle_accesses(io.env, group, &accesses),
+            ReadMessage::Grant(grant) => raft.followers().handle_grant(io, from, grant),
+            ReadMessage::Accesses(group, accesses) => {
+                raft.replicas_mut().handle_accesses(io.env, group, &accesses)
+            }
             ReadMessage::Delegation(read) => self.coordinator.handle_delegation(io, raft, from, read),
             ReadMessage::DelegationReply(id, replies) => {
                 self.coordinator.handle_delegation_reply(io, raft, id, replies)

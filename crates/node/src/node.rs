@@ -123,12 +123,12 @@ impl Node {
 
     /// Visits the Raft state of every replica, for checkers.
     pub fn probe(&self, visit: &mut dyn FnMut(Probe)) {
-        self.raft.probe(&self.env, visit);
+        self.raft.replicas().probe(&self.env, visit);
     }
 
     /// Each group's applied index and a digest of its state, for checkers.
     pub fn digests(&self) -> Vec<(GroupId, Index, u64)> {
-        self.raft.digests()
+        self.raft.replicas().digests()
     }
 
     /// This node's state of the available databases, for checkers.
@@ -265,6 +265,6 @@ impl Core for Node {
 
     fn check(&self) {
         self.check_protocols();
-        self.raft.check_keys();
+        self.raft.replicas().check_keys();
     }
 }

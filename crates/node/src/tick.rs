@@ -18,7 +18,7 @@ impl Node {
             self.raft.track_inherited_data(&self.env);
         }
         if self.raft.view().removed
-            || self.raft.has_readmitted()
+            || self.raft.removals().has_readmitted()
             || (self.raft.view().any_removed && self.raft.has_awake_groups())
         {
             self.tick_decommission();
@@ -33,7 +33,7 @@ impl Node {
             self.raft.track_inherited_data(&self.env);
             self.raft.tick_catch_up(&mut self.env);
             if !self.frontend.is_loading() {
-                self.raft.report_usage(&mut self.env);
+                self.raft.accounting().report_usage(&mut self.env);
             }
             self.tick_rebuilds();
             self.tick_balancer();
@@ -54,7 +54,7 @@ impl Node {
         self.end_hold_request();
         self.frontend().handle_coordinator_events();
         self.was_member = self.was_member
-            || (self.raft.serves_clients(&self.env, self.env.me())
+            || (self.raft.service().serves_clients(&self.env, self.env.me())
                 && self.raft.leader_of(&self.env, GroupId::META).is_some());
     }
 }

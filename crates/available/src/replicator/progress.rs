@@ -31,7 +31,7 @@ impl Replicator {
         let has_it = |state: &PeerState| state.context.contiguous_end(through.origin) >= through.sequence;
         let nodes =
             self.active_peer_states(env, raft).filter(|(_, state)| has_it(state)).map(|(node, _)| node);
-        nodes.chain([env.me()]).map(|node| raft.host_of(node)).collect::<BTreeSet<_>>().len() - 1
+        nodes.chain([env.me()]).map(|node| raft.replicas().host_of(node)).collect::<BTreeSet<_>>().len() - 1
     }
 
     /// Whether some remaining peer has everything that this node had when it was ready to exit, and all its

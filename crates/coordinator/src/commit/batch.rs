@@ -201,7 +201,7 @@ impl Coordinator {
         }
         let mut quorums = Quorums::new();
         for group in groups {
-            let has_leader = raft.leader_state(group)?.missing_since.is_none();
+            let has_leader = raft.leaders().hint(group)?.missing_since.is_none();
             let quorum = raft.view().quorums.get(group.0 as usize).filter(|_| has_leader)?;
             if let Err(pos) = quorums.binary_search(quorum) {
                 quorums.insert(pos, *quorum);
@@ -235,7 +235,7 @@ impl Coordinator {
         // A pipeline that may stop halfway needs no undo log. It may stop only if nothing is queued behind
         // it, because the queued pieces of the pipeline would overtake its remaining commands.
         let is_pipeline = queued.is_empty()
-            && raft.may_grant(io.env)
+            && raft.memory().may_grant(io.env)
             && matches!(&members[..], [member] if member.pipeline().is_some_and(Pipeline::is_divisible_anywhere));
         let parts = parts_of(&members, is_pipeline);
         if let [BatchedTxn { owner: CommitOwner::Pipeline(pipeline), .. }] = &members[..]
@@ -289,7 +289,8 @@ impl Coordinator {
         mut queued: VecDeque<BatchedTxn>,
         result: CommitResult,
     ) {
-        let overdraft = raft.may_grant(io.env).then(|| shared_overdraft(&members, &result)).flatten();
+        let overdraft =
+            raft.memory().may_grant(io.env).then(|| shared_overdraft(&members, &result)).flatten();
         let result = overdraft.map_or(result, Err);
         let is_aborted = result.as_ref().is_err_and(|error| !error.is_unknown());
         self.commits.batches.record_completion(io.env.now(), id, if is_aborted { 0 } else { members.len() });
@@ -384,7 +385,7 @@ impl Coordinator {
         has_stalled: bool,
     ) {
         base::mark!("txn_batch_split");
-        let may_regroup = has_stalled && raft.leaderless_shards().next().is_none();
+        let may_regroup = has_stalled && raft.leaders().leaderless_shards().next().is_none();
         let (together, apart) =
             by_common_keys(members.extract_if(.., |it| may_regroup && !it.is_regrouped).collect());
         if together.is_empty() {

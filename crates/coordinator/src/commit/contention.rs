@@ -33,7 +33,7 @@ const LOCK_WAIT_ROUND_TRIPS: u32 = 40;
 /// How long a batch may take under contention before it is split. Splitting is costly, because each member
 /// would queue for as long again.
 pub(crate) fn lock_wait_max(env: &Env, raft: &MultiRaft) -> Duration {
-    let farthest = env.round_trips().max().filter(|_| raft.leaderless_shards().next().is_none());
+    let farthest = env.round_trips().max().filter(|_| raft.leaders().leaderless_shards().next().is_none());
     LOCK_WAIT + (farthest.unwrap_or_default() * LOCK_WAIT_ROUND_TRIPS).min(env.config().request_timeout / 3)
 }
 

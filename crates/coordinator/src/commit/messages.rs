@@ -27,7 +27,7 @@ impl Coordinator {
                 match effect {
                     Effect::Request { to, mut request } => {
                         if let RequestBody::Validate { acknowledgement, .. } = &mut request.body {
-                            *acknowledgement = raft.acknowledgement(to);
+                            *acknowledgement = raft.replicas().acknowledgement(to);
                         }
                         raft.queue_txn_message(TxnMessage::Request { to, request })
                     }

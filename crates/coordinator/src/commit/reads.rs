@@ -59,7 +59,7 @@ impl Coordinator {
         match owner {
             CommitOwner::Peer { .. } => self.coordinate_read(env, id, read),
             CommitOwner::Command { .. } | CommitOwner::Scatter { .. } | CommitOwner::Batch { .. }
-                if raft.read_at_followers(env, waiter, &read.parts) =>
+                if raft.followers().read_cut(env, waiter, &read.parts) =>
             {
                 self.commits.reads.insert(id, read);
             }

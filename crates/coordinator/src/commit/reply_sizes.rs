@@ -25,7 +25,7 @@ impl Coordinator {
             return;
         }
         let (held_bytes, token) = (self.commits.coordinator.result_bytes(*read, reply.from), token_of(reply));
-        if let Err(error) = raft.check_reply_size(env, held_bytes + result.len()) {
+        if let Err(error) = raft.memory().check_reply_size(env, held_bytes + result.len()) {
             let progress = Progress::Failed(error.to_resp());
             reply.body = ReplyBody::Deferred { read: *read, hold: *hold, token, progress };
         }
@@ -39,7 +39,7 @@ fn token_of(reply: &Reply) -> u64 {
 /// Refuses a read's result if its parts together exceed the limit on a reply's size.
 pub(super) fn limit_whole(env: &Env, raft: &MultiRaft, result: CommitResult) -> CommitResult {
     if let Ok(Some(parts)) = &result {
-        raft.check_reply_size(env, parts.values().map(Bytes::len).sum())?;
+        raft.memory().check_reply_size(env, parts.values().map(Bytes::len).sum())?;
     }
     result
 }

@@ -306,8 +306,8 @@ impl Coordinator {
 /// The verdict that pauses job `id`, if the accumulators of all jobs in this node's shards have no room under
 /// a memory cap. A job with almost no partial results of its own isn't paused.
 fn shortage_of(env: &Env, raft: &MultiRaft, id: JobId) -> Option<Verdict> {
-    raft.least_allowance(env)?;
-    let shards = raft.replicas().map(|replica| replica.machine().jobs());
+    raft.memory().least_allowance(env)?;
+    let shards = raft.replicas().iter().map(|replica| replica.machine().jobs());
     let all = shards.clone().flat_map(|jobs| jobs.all()).map(ShardJob::accumulator_bytes).sum();
     let error = check_room_for_results(env, raft, all).err()?;
     let own: usize = shards.filter_map(|jobs| jobs.get(id)).map(ShardJob::accumulator_bytes).sum();

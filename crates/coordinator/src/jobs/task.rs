@@ -145,7 +145,7 @@ impl Coordinator {
         let (Some((job, progress)), Some(task)) = (state_of(raft, id), self.jobs.tasks.get(&id)) else {
             return false;
         };
-        let is_held = job.definition.writes() && (raft.is_paused() || raft.lacks_replicas());
+        let is_held = job.definition.writes() && (raft.timers().is_paused() || raft.lacks_replicas());
         let has_work = job.phase == Phase::Running && progress.is_open && progress.cursor.is_some();
         if !has_work
             || is_held
@@ -187,7 +187,7 @@ impl Coordinator {
         let (definition, skip) = (Arc::clone(&job.definition), job.skips.get(&id.1).copied());
         let (from, before) = (progress.cursor?, progress.counts);
 
-        let listing = raft.list_job_page(id.1, &definition.spec, from, keys_max)?;
+        let listing = raft.peeker().list_job_page(id.1, &definition.spec, from, keys_max)?;
         let keyspace = raft.replica(id.1)?.machine().keyspace()?;
         let (listed, mut keys) = (listing.keys.len(), listing.keys);
         if let Some(skip) = skip.filter(|skip| *skip >= from) {
@@ -312,7 +312,8 @@ fn key_interval(raft: &MultiRaft, job: &Job) -> Duration {
 /// The job's user with its present rights, or the reason why no page can run.
 fn user_of(raft: &MultiRaft, job: &Job) -> Result<Access, String> {
     let definition = &job.definition;
-    if definition.writes() && !definition.flags.has(Flags::ALLOW_OOM) && raft.is_out_of_memory() {
+    if definition.writes() && !definition.flags.has(Flags::ALLOW_OOM) && raft.memory_view().is_out_of_memory()
+    {
         return Err(OUT_OF_MEMORY.into());
     }
     let name = &definition.spec.user;

@@ -209,7 +209,7 @@ impl BatchQueues {
 
     /// Stops waiting for slow batches, and forgets old contention.
     pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft, split_after: Duration) {
-        let is_outage = !self.all.is_empty() && raft.leaderless_shards().next().is_some();
+        let is_outage = !self.all.is_empty() && raft.leaders().leaderless_shards().next().is_some();
         let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { split_after };
         for queue in self.all.values_mut() {
             self.is_due |= queue.release(|_, since| now.since(since) >= wait_max);

@@ -11,7 +11,7 @@ use shard::workspace::needs::Needs;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn has_cold_value(raft: &MultiRaft, needs: &Needs) -> bool {
-    needs.values().any(|(database, key)| raft.cold_bytes(*database, key).is_some())
+    needs.values().any(|(database, key)| raft.memory_view().cold_bytes(*database, key).is_some())
 }
 
 /// The part of `loaded-bytes-max` for values that a transaction could do without: the values of further
@@ -28,11 +28,11 @@ impl OccTxn {
             return;
         }
         let mut cold = self.declared_keys(env.config().round_trip_bytes, |database, key| {
-            raft.cold_bytes(database, key).is_some()
+            raft.memory_view().cold_bytes(database, key).is_some()
         });
         let (mut bytes, bytes_max) = (0, optional_bytes_max(raft));
         cold.keys.retain(|(database, key), _| {
-            bytes += raft.cold_bytes(*database, key).unwrap_or(0);
+            bytes += raft.memory_view().cold_bytes(*database, key).unwrap_or(0);
             bytes <= bytes_max
         });
         needs.merge(cold);
@@ -60,7 +60,7 @@ impl OccTxn {
             *level > FetchLevel::Metadata
                 && !watched.contains(&(key.0, &key.1))
                 && !self.read_plan.keys.contains_key(key)
-                && raft.can_peek_cold(env, key, self.attempt.time)
+                && raft.peeker().can_peek_cold(env, key, self.attempt.time)
         })) {
             base::mark!("script_loads_at_a_follower");
             self.attempt.has_cold_values = true;

@@ -25,7 +25,7 @@ pub(super) fn cold_bytes(raft: &MultiRaft, run: &Run) -> u64 {
 }
 
 fn step_cold_bytes(raft: &MultiRaft, step: &Step) -> u64 {
-    step.keys().iter().filter_map(|key| raft.cold_bytes(step.request.database, key)).sum()
+    step.keys().iter().filter_map(|key| raft.memory_view().cold_bytes(step.request.database, key)).sum()
 }
 
 /// How many of a connection's `steps` may form one run. A run with too many cold values would be refused, and

@@ -20,7 +20,7 @@ const PURGES_PER_CAP: u64 = 16;
 /// The most bytes that one transaction may copy under a memory cap. A transaction may also use the room of
 /// the process's other engines.
 pub(super) fn room_bytes(env: &Env, raft: &MultiRaft) -> Option<u64> {
-    raft.copy_room_bytes(env).map(|room| room.saturating_mul(env.config().memory_cap_shares))
+    raft.memory().copy_room_bytes(env).map(|room| room.saturating_mul(env.config().memory_cap_shares))
 }
 
 /// The number of keys at which a transaction exceeds `room_bytes` even without their values.
@@ -97,7 +97,7 @@ impl Copies {
     /// size count only when they arrive, since they may wait for a disk.
     pub(super) fn expected_bytes(&self, raft: &MultiRaft, needs: &Needs) -> u64 {
         let sizes = needs.keys.iter().filter_map(|(name @ (database, key), level)| {
-            let Some(value) = raft.copied_bytes(*database, key) else {
+            let Some(value) = raft.memory_view().copied_bytes(*database, key) else {
                 return self
                     .withheld_bytes(name)
                     .filter(|bytes| level.includes(*bytes))

@@ -76,7 +76,7 @@ impl Coordinator {
         if self.occ.must_wait_for_worker(id) {
             return;
         }
-        raft.free_memory(io);
+        raft.evictor().free_memory(io);
         if self.return_orphaned_attempts(io, id) {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
@@ -106,7 +106,7 @@ impl Coordinator {
             raft.prefetch(txn.steps.iter().filter_map(|it| Some((it.request.database, *it.keys().first()?))));
         }
         let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
-        let (mut workspace, mut execution) = raft.lend_replicas(io.env, |replicas| {
+        let (mut workspace, mut execution) = raft.peeker().lend_replicas(io.env, |replicas| {
             runner.execute(workspace, &mut txn.steps, &context, &Place::Engine(replicas), never_killed)
         });
         txn.attempt.loaded += workspace.take_peeked();
@@ -211,7 +211,7 @@ impl Coordinator {
             copies.count_writes(workspace);
         }
         let Execution { results, halt, .. } = execution;
-        raft.record_result(results.iter().map(|result| result.reply.len()).sum());
+        raft.memory_mut().record_result(results.iter().map(|result| result.reply.len()).sum());
         if let Some(halt) = halt {
             return self.handle_occ_halt(io, raft, id, results, halt);
         }

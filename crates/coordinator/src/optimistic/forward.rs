@@ -113,7 +113,7 @@ impl Coordinator {
         let request = RunRequest {
             group,
             id: forwards.request_id(env, group, forwards.last_sequence),
-            catalog_index: raft.view_as_of(),
+            catalog_index: raft.view().as_of,
             user: user.map(|user| user.name().clone()),
             steps: steps.into(),
         };

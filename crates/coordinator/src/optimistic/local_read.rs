@@ -36,7 +36,7 @@ pub(super) fn value_of(
     if !follower(raft, group)?.txns().allows(database, Some(key), Mode::Shared) {
         return None;
     }
-    let local = raft.fetch_local(group, FetchKey { database, key, level: FetchLevel::Value }, time)?;
+    let local = raft.peeker().fetch(group, FetchKey { database, key, level: FetchLevel::Value }, time)?;
     (local.version == version).then_some(local)
 }
 

@@ -97,7 +97,7 @@ impl MemoryQueues {
 /// The limit for the class `Large`. Two transactions with this many bytes of copies never run at the same
 /// time.
 fn large_bytes_max(env: &Env, raft: &MultiRaft) -> u64 {
-    let of_cap = raft.copy_room_bytes(env).map_or(u64::MAX, |room| room / 4);
+    let of_cap = raft.memory().copy_room_bytes(env).map_or(u64::MAX, |room| room / 4);
     of_cap.min(WORKSPACE_BYTES_MAX).min(env.config().reserved_copy_bytes_max)
 }
 
@@ -111,7 +111,8 @@ impl Attempt {
     fn expected_values(&self, raft: &MultiRaft, needs: &Needs) -> LoadedValues {
         let mut values = self.loaded;
         values.extend(needs.keys.iter().filter_map(|((database, key), level)| {
-            let bytes = raft.cold_bytes(*database, key).filter(|_| *level > FetchLevel::Metadata)?;
+            let bytes =
+                raft.memory_view().cold_bytes(*database, key).filter(|_| *level > FetchLevel::Metadata)?;
             let may_be_withheld =
                 !level.includes(bytes) && !raft.is_serving(raft.view().group_of(*database, key));
             (!may_be_withheld).then_some(bytes)
@@ -124,7 +125,7 @@ impl Attempt {
     fn count_cold_needs(&mut self, env: &Env, raft: &MultiRaft, needs: &Needs) -> u64 {
         let (mut bytes, uncertain_max) = (0, UNCERTAIN_BYTES_MAX.min(cold_bytes_max(env, raft) / 16));
         for (database, key) in needs.values() {
-            let Some(more) = raft.cold_bytes(*database, key) else { continue };
+            let Some(more) = raft.memory_view().cold_bytes(*database, key) else { continue };
             bytes += more;
             self.has_cold_values |=
                 bytes > uncertain_max || raft.is_serving(raft.view().group_of(*database, key));

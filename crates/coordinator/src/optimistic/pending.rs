@@ -32,7 +32,7 @@ impl Coordinator {
         let is_eligible = matches!(txn.kind, TxnKind::Batch(key) if !key.is_blocking);
         let workspace = txn.attempt.workspace.as_mut().filter(|it| is_eligible && it.write_count() > 0)?;
         let group = workspace.only_shard()?;
-        if !raft.has_pending_change(group, &|database, key| workspace.has_key(database, key)) {
+        if !raft.replicas().has_pending_change(group, &|database, key| workspace.has_key(database, key)) {
             return None;
         }
         let (mut wanted, mut supplied) = (Vec::new(), 0);
@@ -49,7 +49,7 @@ impl Coordinator {
             let mut fresh = Box::new(workspace.without_keys());
             fresh.supply(Supplies { keys, answers: Vec::new() }).ok()?;
             let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
-            let (fresh, again) = raft.lend_replicas(io.env, |replicas| {
+            let (fresh, again) = raft.peeker().lend_replicas(io.env, |replicas| {
                 runner.execute(fresh, &mut txn.steps, context, &Place::Engine(replicas), never_killed)
             });
             if again.halt.is_some() || fresh.only_shard() != Some(group) {

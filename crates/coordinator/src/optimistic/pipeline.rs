@@ -125,8 +125,8 @@ impl Coordinator {
     /// misses are notified, because only a shard refuses single commands for memory, or reports missing keys.
     pub(crate) fn can_mix(&self, env: &Env, raft: &MultiRaft, pipeline: &Pipeline) -> bool {
         pipeline.only_shard() != Some(raft.view().local_group)
-            && !raft.is_out_of_memory()
-            && !raft.event_classes().has(EventClass::KeyMiss)
+            && !raft.memory_view().is_out_of_memory()
+            && !raft.observers().event_classes().has(EventClass::KeyMiss)
             && (env.now() >= self.occ.divides_until || !has_few_pieces(pipeline.optimistic_flags()))
     }
 

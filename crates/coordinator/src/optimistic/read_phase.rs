@@ -131,10 +131,10 @@ impl Coordinator {
         let shards = &raft.view().shards;
         if asks_leaders
             || shards.len() > txn.steps.len()
-            || !shards.iter().all(|group| raft.can_peek(io.env, *group))
+            || !shards.iter().all(|group| raft.replicas().can_peek(io.env, *group))
         {
             needs.merge(txn.declared_keys(small_bytes_max, |database, key| {
-                asks_leaders || !raft.can_peek(io.env, raft.view().group_of(database, key))
+                asks_leaders || !raft.replicas().can_peek(io.env, raft.view().group_of(database, key))
             }));
         }
         self.start_round(io, raft, id, needs, Supplies::default());
@@ -159,7 +159,7 @@ impl Coordinator {
                 needs.keys.keys().map(|(database, key)| view.group_of(*database, key)).collect();
             let (mut groups, bytes_max) = (groups.into_iter(), txn.peeked_bytes_max(raft));
             let loaded = &mut txn.attempt.loaded;
-            raft.lend_replicas(io.env, |replicas| {
+            raft.peeker().lend_replicas(io.env, |replicas| {
                 needs.keys.retain(|(database, key), level| {
                     let wanted = FetchKey { database: *database, key, level: whole(*level) };
                     // Stop peeking beyond the limit: `start_round` then refuses the transaction.
@@ -220,7 +220,9 @@ impl Coordinator {
                     });
                     raft.read_op(io, *group, waiter, &Op::Fetch(wanted.collect(), txn.epoch()));
                 }
-                Query::Peek(group, keys) => raft.peek_cold(io, *group, waiter, keys, txn.attempt.time),
+                Query::Peek(group, keys) => {
+                    raft.peeker().peek_cold(io, *group, waiter, keys, txn.attempt.time)
+                }
                 Query::Question(Question::Shard(group, query)) => {
                     base::mark!("command_evaluated_at_its_shard");
                     raft.read(io, *group, waiter, query.clone(), false);
@@ -423,7 +425,7 @@ fn queries_for(
         let level = if is_locked {
             FetchLevel::LockedValue
         } else if is_local {
-            raft.subscribe_to_commits(env);
+            raft.observers_mut().subscribe_to_commits(env);
             // Unlike a fetch of the metadata, this counts as a use of the key, by which the leader evicts.
             FetchLevel::SmallValue(0)
         } else if raft.is_serving(group) {

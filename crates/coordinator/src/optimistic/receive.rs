@@ -39,7 +39,7 @@ impl Coordinator {
         // Hand the run back if this node's catalog is older than the gateway's: it could have laxer
         // permissions, or other databases.
         if !raft.is_serving(group)
-            || request.catalog_index > raft.view_as_of()
+            || request.catalog_index > raft.view().as_of
             || request.user.is_some() != user.is_some()
         {
             return reply_to_run(env, group, id, &[], &Remainder::Again);

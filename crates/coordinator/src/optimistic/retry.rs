@@ -141,7 +141,7 @@ impl Coordinator {
             // The queries time out themselves, and name the cause.
             Stage::Fetching(_) => false,
         };
-        let is_stopping = raft.is_stopping();
+        let is_stopping = raft.service().is_stopping();
         let error_of = |txn: &OccTxn, env: &Env| {
             txn.script_error(env, is_stopping).or_else(|| is_late(txn).then(|| txn.retries_error()))
         };

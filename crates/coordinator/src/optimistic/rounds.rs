@@ -62,7 +62,7 @@ impl LaterRounds {
             }
             let bytes = match raft.replica(group) {
                 // Large resident values needn't travel.
-                Some(_) => raft.cold_bytes(*database, key).or(Some(0)),
+                Some(_) => raft.memory_view().cold_bytes(*database, key).or(Some(0)),
                 None => copies.withheld_bytes(name),
             };
             unknown.extend(bytes.is_none().then(|| name.clone()));

@@ -188,7 +188,7 @@ impl Coordinator {
         if !self.occ.step_queues.has_ready() {
             return;
         }
-        let leaderless: Vec<GroupId> = raft.leaderless_shards().collect();
+        let leaderless: Vec<GroupId> = raft.leaders().leaderless_shards().collect();
         for id in std::mem::take(&mut self.occ.step_queues.ready) {
             self.dispatch_step_queue(io, raft, id, self.occ.last_id, &leaderless);
         }

@@ -587,6 +587,6 @@ impl Coordinator {
 /// in the meantime.
 pub(super) fn release(workspace: Workspace, raft: &mut MultiRaft) {
     for (group, value) in workspace.into_shared() {
-        raft.release_shared(group, value);
+        raft.peeker().release_shared(group, value);
     }
 }

@@ -208,7 +208,7 @@ impl Coordinator {
             if raft.lacks_replicas() && !flags.has(Flags::NO_WRITES) {
                 return Err(NO_REPLICAS.into());
             }
-            if raft.is_out_of_memory() && needs_memory(flags) {
+            if raft.memory_view().is_out_of_memory() && needs_memory(flags) {
                 return Err("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'".into());
             }
         }

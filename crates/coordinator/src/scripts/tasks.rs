@@ -178,13 +178,13 @@ impl Scripts {
             reports_step_needs: false,
             batch_write_bytes_max: raft.memory().write_window_left(database, env.peers().len() + 1),
             inline_instructions_max: env.config().inline_instructions_max,
-            allowance: raft.fit_to_resident(env, raft.allowance(env)),
+            allowance: raft.memory().fit_to_resident(env, raft.memory().allowance(env)),
             databases: databases
                 .map(|other| other.map(|other| (other, have_same_mode(database, other))))
                 .collect(),
-            memory_is_full: raft.is_out_of_memory(),
-            acked_replicas: raft.guaranteed_replicas(database),
-            acked_disks: raft.acked_disks(env, database),
+            memory_is_full: raft.memory_view().is_out_of_memory(),
+            acked_replicas: raft.leaders().guaranteed_replicas(database),
+            acked_disks: raft.leaders().acked_disks(env, database),
             lacks_replicas: raft.lacks_replicas(),
             observers: CallObservers { monitors: self.is_monitored, is_tracking: false },
         }

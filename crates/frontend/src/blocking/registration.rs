@@ -64,7 +64,7 @@ impl Blocking<'_> {
             waits.ids.remove(&id);
             waits.digest.toggle(id);
             if let Some(leader) = waits.leader {
-                self.raft.cancel_wait(&mut Io::new(self.env, self.connections), leader, *group, token);
+                self.raft.waits().cancel(&mut Io::new(self.env, self.connections), leader, *group, token);
             }
         }
     }
@@ -110,7 +110,7 @@ impl Blocking<'_> {
         for group in command.groups.iter().filter(|_| command.registered) {
             if let Some(leader) = self.blocked.groups.get(group).and_then(|waits| waits.leader) {
                 let io = &mut Io::new(self.env, self.connections);
-                self.raft.report_wait_retried(io, leader, *group, token);
+                self.raft.waits().report_retried(io, leader, *group, token);
             }
         }
     }
@@ -132,7 +132,7 @@ impl Blocking<'_> {
             }
             let Some(leader) = leader else { continue };
             let io = &mut Io::new(self.env, self.connections);
-            if !self.raft.renew_waits(io, leader, group, digest) {
+            if !self.raft.waits().renew(io, leader, group, digest) {
                 self.repeat_registrations(group);
             }
         }
@@ -175,7 +175,7 @@ impl Blocking<'_> {
 
         let token = WaitToken { session: self.env.session(), id };
         let io = &mut Io::new(self.env, self.connections);
-        self.raft.register_wait(io, leader, group, token, request, demand);
+        self.raft.waits().register(io, leader, group, token, request, demand);
     }
 }
 

@@ -107,7 +107,7 @@ impl Blocking<'_> {
                 .blocked
                 .attempt_groups(self.raft, id)
                 .into_iter()
-                .any(|group| self.raft.lacks_majority(self.env, group));
+                .any(|group| self.raft.leaders().lacks_majority(self.env, group));
         let io = &mut Io::new(self.env, self.connections);
         if lacks_quorum && attempt_id.is_none_or(|it| self.coordinator.detach_occ_commit(io, self.raft, it)) {
             self.abandon_attempt(id);

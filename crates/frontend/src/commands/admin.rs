@@ -86,7 +86,7 @@ impl Frontend<'_> {
         let has = |option: &str| options.iter().any(|arg| is(arg, option));
         match (has("abort"), has("save") && has("nosave"), options.len()) {
             (true, _, 1) => {
-                return Err(if self.raft.is_stopping() {
+                return Err(if self.raft.service().is_stopping() {
                     "ERR this node is handing over its leaderships, which can't be aborted".into()
                 } else {
                     "ERR No shutdown in progress.".into()
@@ -97,11 +97,13 @@ impl Frontend<'_> {
         }
         let me = self.env.me();
         // SAFE needs no check if the node is cut off or already draining, since no majority relies on it.
-        let is_checked =
-            has("safe") && !has("force") && self.raft.outage().is_none() && !self.raft.is_draining();
+        let is_checked = has("safe")
+            && !has("force")
+            && self.raft.service().outage().is_none()
+            && !self.raft.service().is_draining();
         if let Some(catalog) = self.raft.catalog().filter(|catalog| is_checked && catalog.host_count() > 1) {
             let is_up = |node: NodeId| {
-                self.raft.serves_clients(self.env, node)
+                self.raft.service().serves_clients(self.env, node)
                     && (node == me || self.env.is_in_contact(node))
                     && !self.env.is_impaired(node)
             };
@@ -109,7 +111,7 @@ impl Frontend<'_> {
                 catalog.active().map(|(node, _)| node).filter(|node| !is_up(*node)).collect();
             // A node that refuses clients because of a fault may still vote, but may never apply the
             // catalog's answer. Such a node checks the majorities by itself.
-            let asks_catalog = self.raft.serves_clients(self.env, me);
+            let asks_catalog = self.raft.service().serves_clients(self.env, me);
             check_majorities(self.env, self.raft, catalog, &down, asks_catalog)?;
             if asks_catalog {
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };

@@ -92,14 +92,15 @@ impl BackupCommands<'_> {
             [step, additions] if is(step, "fit") => {
                 let additions = parse_additions(additions).ok_or("ERR that is no step of a restore")?;
                 let catalog = self.raft.catalog().ok_or("TRYAGAIN this node doesn't know its cluster yet")?;
-                let shortage = self.raft.shortage_with(self.env, catalog, &additions);
+                let shortage = self.raft.memory_view().shortage_with(self.env, catalog, &additions);
                 self.reply(connection)
                     .with(|reply| reply.bulk_or_null(shortage.as_deref().map(str::as_bytes)));
             }
             [step, additions] if is(step, "elements") => {
                 let additions = parse_additions(additions).ok_or("ERR that is no step of a restore")?;
                 let catalog = self.raft.catalog().ok_or("TRYAGAIN this node doesn't know its cluster yet")?;
-                let limits = self.raft.element_limits(self.env, catalog, &additions).unwrap_or_default();
+                let limits =
+                    self.raft.memory_view().element_limits(self.env, catalog, &additions).unwrap_or_default();
                 self.reply(connection).with(|reply| {
                     reply.array(2 * limits.len());
                     limits.iter().flatten().for_each(|bytes| reply.integer(*bytes as i64));

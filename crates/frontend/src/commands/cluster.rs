@@ -29,7 +29,7 @@ impl Frontend<'_> {
         }
         // A cut-off node would list the leaderless slots as its own until its outage is certain.
         let lacks_leader = |shard: &base::GroupId| self.raft.leader_of(self.env, *shard).is_none();
-        let is_cut_off = self.raft.is_cut_off(self.env)
+        let is_cut_off = self.raft.service().is_cut_off(self.env)
             && self.raft.view().shards.iter().any(lacks_leader)
             && self.connections.at(connection).is_some_and(|client| client.needs_quorum(self.raft));
         let command = ClusterCommand::parse(&args[1..])?;

@@ -165,7 +165,7 @@ impl Frontend<'_> {
             return Ok(());
         }
         let local = self.raft.view().local_group;
-        if self.raft.read_database(local, id, |database| database.len() > 0) == Some(true) {
+        if self.raft.peeker().read_database(local, id, |database| database.len() > 0) == Some(true) {
             return Err(not_empty_error(index).into());
         }
         self.changer().propose(connection, args, &change);

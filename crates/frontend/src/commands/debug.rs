@@ -88,7 +88,7 @@ impl Frontend<'_> {
             (b"journey", traced) => return self.debug_journey(connection, traced),
             (b"set-active-expire", [switch]) => {
                 let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
-                self.raft.set_active_expire(active);
+                self.raft.timers_mut().set_active_expire(active);
                 return self.reply(connection).ok();
             }
             (b"stringmatch-len", [length, pattern]) => {

@@ -61,7 +61,7 @@ fn key_sizes(raft: &MultiRaft, status: &Status) -> KeySizes {
     let mut sizes = KeySizes::default();
     for database in status.databases.iter().filter(|database| database.keys > 0) {
         let Some(id) = raft.database(base::DatabaseIndex(database.index)) else { continue };
-        for keyspace in raft.replicas().filter_map(|replica| replica.machine().keyspace()) {
+        for keyspace in raft.replicas().iter().filter_map(|replica| replica.machine().keyspace()) {
             let keys = keyspace.len(id);
             let sampled = keys.min((keys * SAMPLED_KEYS_MAX).div_ceil(database.keys));
             for (kind, size) in keyspace.sample_sizes(id, sampled as usize) {

@@ -40,10 +40,10 @@ impl Placer<'_> {
             _ => return Err("ERR SIHAI MOVE takes a shard, two nodes, and perhaps OVERCOMMIT".into()),
         };
         let step = Move { shard, from, to };
-        if let Some(catalog) = self.raft.catalog().filter(|_| self.raft.outage().is_none()) {
+        if let Some(catalog) = self.raft.catalog().filter(|_| self.raft.service().outage().is_none()) {
             catalog.check_move(step).map_err(|why| format!("ERR {why}"))?;
             require_agreement(self.env, self.raft)?;
-            if !self.raft.serves_clients(self.env, to) {
+            if !self.raft.service().serves_clients(self.env, to) {
                 return Err(
                     format!("ERR node {to} is down or not serving, so it can't take a replica").into()
                 );
@@ -57,7 +57,10 @@ impl Placer<'_> {
     pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (group, node) = (parse_group(self.raft, args[2])?, parse_node_id(args[3])?);
         let is_member = self.raft.catalog().is_some_and(|catalog| catalog.active_member(node).is_some());
-        if is_member && node != self.env.me() && self.raft.outage().is_none() && !self.env.is_in_contact(node)
+        if is_member
+            && node != self.env.me()
+            && self.raft.service().outage().is_none()
+            && !self.env.is_in_contact(node)
         {
             return Err(format!("ERR node {node} is down, so it can't lead").into());
         }
@@ -79,7 +82,7 @@ impl Placer<'_> {
     }
 
     fn rebuild_local_group(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        if !self.raft.is_damaged(self.raft.view().local_group) {
+        if !self.raft.replicas().is_damaged(self.raft.view().local_group) {
             let me = self.env.me();
             return Err(format!("ERR the local and available databases of node {me} aren't damaged").into());
         }

@@ -137,7 +137,7 @@ impl ScriptLoader<'_> {
                     _ => return Err(wrong_arity("restore")),
                 };
                 check_library_memory(self.connections, self.env, self.raft)?;
-                let texts = libraries_in_dump(payload, self.raft.least_allowance(self.env))?;
+                let texts = libraries_in_dump(payload, self.raft.memory().least_allowance(self.env))?;
                 self.load_libraries(connection, texts, Purpose::Libraries { policy, replies_name: false });
                 Ok(())
             }

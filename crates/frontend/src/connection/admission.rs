@@ -422,7 +422,7 @@ impl Admitter<'_> {
         client.share.has_met_cold_values &= spec.scope != Scope::Script;
         turn.cost_left = turn.cost_left.saturating_sub(cost);
         let has_leader =
-            |group| self.raft.leader_state(group).is_none_or(|hint| hint.missing_since.is_none());
+            |group| self.raft.leaders().hint(group).is_none_or(|hint| hint.missing_since.is_none());
         let holds_share = client.reply_state == super::ReplyState::Pending
             && matches!(client.queue.back(), Some(QueuedReply::Pending { group, .. }) if group.is_none_or(has_leader))
             && !blocks(spec, args);
@@ -474,11 +474,12 @@ impl Frontend<'_> {
 /// read of a cold value isn't in that class, because it releases its share while it waits for the disk.
 #[inline]
 fn load_cost(raft: &MultiRaft, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
-    let bytes = if spec.is_readonly() { 0 } else { raft.estimate_loaded_bytes(database, spec, args) };
+    let bytes =
+        if spec.is_readonly() { 0 } else { raft.memory_view().estimate_loaded_bytes(database, spec, args) };
     let is_cold_script = || {
         spec.scope == Scope::Script
             && spec.accepts_argc(args.len())
-            && spec.keys(args).iter().any(|key| raft.cold_bytes(database, key).is_some())
+            && spec.keys(args).iter().any(|key| raft.memory_view().cold_bytes(database, key).is_some())
     };
     (bytes > 0 || is_cold_script()).then_some(bytes / LOADED_BYTES_PER_COST)
 }

@@ -232,7 +232,8 @@ impl Frontend<'_> {
     }
 
     fn limit_clients_to_cap(&mut self) {
-        let Some((share, allowance)) = self.env.config().share_bytes().zip(self.raft.allowance(self.env))
+        let Some((share, allowance)) =
+            self.env.config().share_bytes().zip(self.raft.memory().allowance(self.env))
         else {
             return;
         };
@@ -247,7 +248,8 @@ impl Frontend<'_> {
         // While memory is plentiful, the limits exceed the admission budgets for requests and replies, and
         // also leave room for the largest request.
         let usual = (2 * share + 2 * allowance.work_bytes as u64).max(CAPPED_BYTES_MIN);
-        let (mut total, room) = (self.connections.memory_bytes(), self.raft.resident_room_bytes(self.env));
+        let (mut total, room) =
+            (self.connections.memory_bytes(), self.raft.memory().resident_room_bytes(self.env));
         let soft =
             room.map_or(usual, |room| self.connections.limit_beside_resident(total, room, share).min(usual));
         // Refuse requests at 7/8 of the soft limit, so that refusals come before disconnections even if the

@@ -84,7 +84,7 @@ impl Connections {
     pub(crate) fn refuse_reconnection(&mut self, raft: &MultiRaft, connection: ConnectionId) {
         let must_fail = |client: &Client| match client.keeps_its_map() {
             true => self.refusals.refuses_handshakes,
-            false => client.trusts_a_handshake() && raft.outage().is_some(),
+            false => client.trusts_a_handshake() && raft.service().outage().is_some(),
         };
         let is_refused =
             self.at(connection).is_some_and(|client| must_fail(client) && self.fails_over(raft, client));
@@ -101,7 +101,7 @@ impl Connections {
         for id in std::mem::take(&mut self.refusals.refused) {
             let client = self.find(id).and_then(|connection| self.at(connection));
             let Some(client) =
-                client.filter(|client| raft.outage().is_some() && self.fails_over(raft, client))
+                client.filter(|client| raft.service().outage().is_some() && self.fails_over(raft, client))
             else {
                 continue;
             };
@@ -126,7 +126,7 @@ impl Connections {
 impl Frontend<'_> {
     /// Closes the refused connections that are due, and ends the waits of clients that could fail over.
     pub(crate) fn tick_outage(&mut self) {
-        self.connections.refusals.refuses_handshakes &= self.raft.outage().is_some();
+        self.connections.refusals.refuses_handshakes &= self.raft.service().outage().is_some();
         let now = self.env.now();
         let due = self.connections.refusals.close_at.extract_if(.., |_, at| *at <= now);
         for (id, _) in due.collect::<Vec<_>>() {
@@ -137,7 +137,8 @@ impl Frontend<'_> {
         }
         // After this grace period, the commands that certainly weren't executed have already got NOQUORUM.
         let grace = self.env.silence_timeout();
-        let Some(outage) = self.raft.outage().filter(|outage| now.since(outage.since) >= grace) else {
+        let Some(outage) = self.raft.service().outage().filter(|outage| now.since(outage.since) >= grace)
+        else {
             return;
         };
         let waiting = self.connections.iter().filter(|client| {

@@ -49,7 +49,8 @@ impl Connections {
             false => (ARGUMENT_BYTES, 1),
         };
         let needed_bytes = bytes + arguments * argument_bytes;
-        let allowance = (needed_bytes > SMALL_BYTES_MAX).then(|| raft.least_allowance(env)).flatten();
+        let allowance =
+            (needed_bytes > SMALL_BYTES_MAX).then(|| raft.memory().least_allowance(env)).flatten();
         let allowed_bytes = allowance.map(|allowance| request_bytes_max(allowance) / parts);
         match allowed_bytes.filter(|allowed_bytes| needed_bytes > *allowed_bytes) {
             Some(allowed_bytes) => Err(RequestError::of_overdraft(Overdraft { needed_bytes, allowed_bytes })),

@@ -86,13 +86,13 @@ impl Pause {
     /// CLIENT PAUSE.
     pub(crate) fn pause_clients(&mut self, env: &Env, raft: &mut MultiRaft, millis: u64, all: bool) {
         self.begin(env.now() + Duration::from_millis(millis), all);
-        raft.set_expiry_paused(true);
+        raft.timers_mut().set_expiry_paused(true);
     }
 
     /// Ends the pause, by CLIENT UNPAUSE or timeout, and resumes the waiting clients.
     pub(crate) fn end_pause(&mut self, connections: &mut Connections, env: &Env, raft: &mut MultiRaft) {
         let now = env.now();
-        raft.set_expiry_paused(false);
+        raft.timers_mut().set_expiry_paused(false);
         for id in std::mem::take(self).waiting {
             let Some(connection) = connections.find(id) else { continue };
             if let Some(client) = connections.get(connection) {

@@ -44,8 +44,9 @@ impl Connections {
 pub(crate) fn prefetch_keys(raft: &MultiRaft, database: DatabaseId, keys: &[&[u8]]) {
     let prefetches = std::array::from_fn(|index| {
         let key = keys.get(index).filter(|key| !key.is_empty())?;
-        let state = raft.replica_states().get(raft.view().group_of(database, key).0 as usize)?;
-        let replica = state.active().filter(|it| raft.view().reads.at_followers || it.is_serving())?;
+        let replica = raft
+            .replica(raft.view().group_of(database, key))
+            .filter(|it| raft.view().reads.at_followers || it.is_serving())?;
         replica.machine().keyspace()?.prefetch(database, key)
     });
     prefetch_batch(&prefetches, false);

@@ -72,11 +72,11 @@ impl Reply<'_> {
     /// becomes an error, so a command with effects must have a short reply.
     pub(crate) fn with(self, write: impl FnOnce(&mut Writer<'_>)) {
         let Some(client) = self.connections.get(self.connection) else { return };
-        let (protocol, mut allowance) = (client.protocol, self.raft.allowance(self.env));
+        let (protocol, mut allowance) = (client.protocol, self.raft.memory().allowance(self.env));
         // The commands of a transaction share one allowance, because their replies are sent together.
         let earlier_bytes = client.is_assembling().then_some(client.queued_bytes);
         if let Some(earlier_bytes) = earlier_bytes {
-            allowance = self.raft.fit_to_resident(self.env, allowance).map(|all| Allowance {
+            allowance = self.raft.memory().fit_to_resident(self.env, allowance).map(|all| Allowance {
                 work_bytes: all.work_bytes.saturating_sub(earlier_bytes).max(SHORT_REPLY_BYTES_MAX),
                 ..all
             });
@@ -92,7 +92,7 @@ impl Reply<'_> {
                 Writer::new(out, protocol).error(command::Error::Overdraft(overdraft));
             }
             if earlier_bytes.is_some() {
-                self.raft.record_result(out.len() - start);
+                self.raft.memory_mut().record_result(out.len() - start);
             }
         });
     }

@@ -47,7 +47,7 @@ impl Admitter<'_> {
         args: &[&[u8]],
         is_replaced: bool,
     ) -> bool {
-        if !self.raft.may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
+        if !self.raft.memory().may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
             return false;
         }
         let bytes: usize = args.iter().map(|arg| 2 * arg.len() + ARGUMENT_BYTES).sum();
@@ -58,8 +58,10 @@ impl Admitter<'_> {
         // Every node keeps the catalog, so an index or a user needs room on all of them.
         let is_in_catalog = spec.id == id::FT_CREATE || spec.name == "acl|setuser";
         let fits_everywhere =
-            || self.raft.least_allowance(self.env).is_none_or(|it| bytes <= it.growth_bytes);
-        if (!is_in_catalog || fits_everywhere()) && self.raft.retain_beside_resident(self.env, bytes) {
+            || self.raft.memory().least_allowance(self.env).is_none_or(|it| bytes <= it.growth_bytes);
+        if (!is_in_catalog || fits_everywhere())
+            && self.raft.memory_mut().retain_beside_resident(self.env, bytes)
+        {
             return false;
         }
         base::mark!("retaining_command_refused");

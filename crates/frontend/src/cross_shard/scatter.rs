@@ -165,7 +165,7 @@ impl Scatterer<'_> {
         for &shard in &self.raft.view().shards {
             match self.raft.leader_of(self.env, shard) {
                 Some(leader) => shards.extend((leader == self.env.me()).then_some(shard)),
-                None if self.raft.lacks_majority(self.env, shard) => {
+                None if self.raft.leaders().lacks_majority(self.env, shard) => {
                     return Err(RequestError::NoQuorum(shard));
                 }
                 None => return Err(RequestError::NoLeader),
@@ -268,7 +268,7 @@ impl Scatterer<'_> {
         let client = self.connections.get(connection)?;
         let (index, protocol) = (client.database(), client.protocol());
         let Some(database) = self.raft.database(index) else {
-            let why = self.raft.missing_database_error(index);
+            let why = self.raft.replicas().missing_database_error(index);
             self.connections.reply_error(connection, why);
             return None;
         };

@@ -68,7 +68,7 @@ impl<'a> Inspector<'a> {
             loading_bytes: self.raft.start_progress(),
             not_serving: self.not_serving(),
             not_serving_available: self.not_serving_available(),
-            draining: self.raft.is_draining(),
+            draining: self.raft.service().is_draining(),
             removed: self.raft.view().removed,
             emulation: self.raft.view().failover.emulation,
             counters: self.counters(),
@@ -76,8 +76,8 @@ impl<'a> Inspector<'a> {
             dropped_peers: self.env.dropped_peers().iter().copied().collect(),
             replication: self.state.sync.stream().status(self.connections, self.env.now()),
             memory: *self.raft.memory().limits(),
-            value_cache: self.raft.value_stats(self.env),
-            memory_limit_bytes: self.raft.memory_limit(self.env),
+            value_cache: self.raft.replicas().value_stats(self.env),
+            memory_limit_bytes: self.raft.memory().memory_limit(self.env),
             memory_shares: self.memory_shares().unwrap_or_default(),
             scripts: self.coordinator.script_stats(self.raft),
             system: self.env.system_stats().clone(),
@@ -128,7 +128,7 @@ impl<'a> Inspector<'a> {
                 .push("a restore is running, or was interrupted: the same command resumes it".into());
         }
         status.warnings.extend(self.stuck_swap_warning());
-        status.warnings.extend(self.raft.zone_shortage(self.env).map(|figures| {
+        status.warnings.extend(self.raft.memory_view().zone_shortage(self.env).map(|figures| {
             format!("the new --zone of node {} takes effect only once the replicas fit: {figures}", status.me)
         }));
         status.notes = self.placement_notes(meta);
@@ -139,7 +139,7 @@ impl<'a> Inspector<'a> {
                 status.me
             )
         }));
-        status.primary = self.raft.primary(self.env);
+        status.primary = self.raft.service().primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();
         status.is_empty = self.is_empty(meta, &status);
@@ -149,8 +149,8 @@ impl<'a> Inspector<'a> {
     /// A warning that names the databases of a SWAPDB that is stuck without the meta group's majority.
     fn stuck_swap_warning(&self) -> Option<String> {
         let swaps = &self.raft.view().swaps;
-        let is_stuck =
-            swaps.fenced().next().is_some() && self.raft.lacks_majority(self.env, base::GroupId::META);
+        let is_stuck = swaps.fenced().next().is_some()
+            && self.raft.leaders().lacks_majority(self.env, base::GroupId::META);
         let pairs = swaps.open().filter(|_| is_stuck)?.remaining().iter();
         let databases = Vec::from_iter(pairs.map(|Pair(a, b)| format!("{} and {}", a.0, b.0))).join(", ");
         Some(format!(
@@ -201,7 +201,7 @@ impl<'a> Inspector<'a> {
             admission: self.connections.admission_stats(self.env.now()),
             search: env::stats::SearchStats {
                 cursors: self.state.searches.open_cursors(),
-                ..self.raft.search_stats()
+                ..self.raft.indexes().stats()
             },
             ..self.env.counters().clone()
         }
@@ -209,7 +209,7 @@ impl<'a> Inspector<'a> {
 
     fn transaction_counts(&self) -> TransactionStats {
         let mut counts = self.coordinator.transaction_stats(self.env);
-        for replica in self.raft.replicas().filter(|replica| replica.is_serving()) {
+        for replica in self.raft.replicas().iter().filter(|replica| replica.is_serving()) {
             let transactions = replica.txns();
             counts.prepared += replica.machine().txns().undos().count() as u64;
             counts.waiting += transactions.waiting() as u64;
@@ -221,7 +221,7 @@ impl<'a> Inspector<'a> {
 
     /// The lazy-free counts of the local replicas: pending, and freed.
     fn lazy_free_counts(&self) -> (u64, u64) {
-        let keyspaces = self.raft.replicas().filter_map(|replica| replica.machine().keyspace());
+        let keyspaces = self.raft.replicas().iter().filter_map(|replica| replica.machine().keyspace());
         keyspaces
             .map(keyspace::Keyspace::lazy_free_stats)
             .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
@@ -229,14 +229,15 @@ impl<'a> Inspector<'a> {
 
     /// The number of operations that have changed data on the local replicas.
     fn changes(&self) -> u64 {
-        self.raft.replicas().map(|replica| replica.machine().changes()).sum()
+        self.raft.replicas().iter().map(|replica| replica.machine().changes()).sum()
     }
 
     fn is_empty(&self, meta: &Catalog, status: &Status) -> bool {
         // Only a replica that serves has applied its whole log.
         let is_complete = self
             .raft
-            .replica_states()
+            .replicas()
+            .states()
             .iter()
             .all(|replica| replica.active().is_some_and(Replica::is_serving));
         status.ready
@@ -252,7 +253,7 @@ impl<'a> Inspector<'a> {
         let is_outage = matches!(self.raft.find_backlog(self.env, group), Some((_, true)));
         let leader = self.raft.leader_of(self.env, group).filter(|_| !is_outage);
         let mut status = GroupStatus { group, leader, splits_into, ..Default::default() };
-        let hint = self.raft.leader_state(group);
+        let hint = self.raft.leaders().hint(group);
         status.term = hint.map_or(Term(0), |hint| hint.term);
         let placement = meta.placement_of(group);
         let wanted = placement.into_iter().flat_map(|placement| {
@@ -298,15 +299,16 @@ impl<'a> Inspector<'a> {
     }
 
     fn node_statuses(&self, meta: &Catalog, groups: &[GroupStatus], now: Time) -> Vec<NodeStatus> {
-        let forecast = self.raft.forecast(self.env, meta);
+        let forecast = self.raft.memory_view().forecast(self.env, meta);
         meta.active()
             .map(|(id, member)| {
                 let peer = self.env.peers().get(&id);
                 let me = id == self.env.me();
                 let in_contact = self.env.is_in_contact(id);
                 let rtt = peer.filter(|_| in_contact).and_then(|peer| peer.rtt());
-                let (health, faults) = (self.raft.health_of(self.env, id), self.env.faults_of(id).to_vec());
-                let memory = self.raft.memory_of(self.env, id).filter(|_| me || in_contact);
+                let (health, faults) =
+                    (self.raft.memory().health_of(self.env, id), self.env.faults_of(id).to_vec());
+                let memory = self.raft.memory_view().memory_of(self.env, id).filter(|_| me || in_contact);
                 NodeStatus {
                     id,
                     host: member.host,
@@ -317,7 +319,7 @@ impl<'a> Inspector<'a> {
                         peer.and_then(|peer| peer.sentinel_port())
                     },
                     connected: me || in_contact,
-                    not_serving: !self.raft.serves_clients(self.env, id),
+                    not_serving: !self.raft.service().serves_clients(self.env, id),
                     zone: meta.zone_of(id).map(String::from),
                     silent_ms: peer.map_or(0, |peer| now.since(peer.last_received()).as_millis() as u64),
                     leads: groups.iter().filter(|group| group.leader == Some(id)).count(),
@@ -343,7 +345,7 @@ impl<'a> Inspector<'a> {
     /// that are closing, are listed.
     pub(crate) fn database_statuses(&self, meta: &Catalog, all: bool) -> Vec<DatabaseStatus> {
         let mut sums = BTreeMap::new();
-        for machine in self.raft.replicas().map(|replica| replica.machine()) {
+        for machine in self.raft.replicas().iter().map(|replica| replica.machine()) {
             let Some(keyspace) = machine.keyspace() else { continue };
             for id in keyspace.database_ids() {
                 let (keys, volatile) = sums.entry(id).or_insert((0, 0));
@@ -358,7 +360,7 @@ impl<'a> Inspector<'a> {
                 let (keys, volatile) = sums.get(&record.id).copied().unwrap_or_default();
                 // An available database without visible keys may still hold expired keys.
                 let has_data = sums.contains_key(&record.id) || is_available(record.id);
-                let replicas = self.raft.replicas().take_while(|_| has_data);
+                let replicas = self.raft.replicas().iter().take_while(|_| has_data);
                 let memory_bytes = replicas.map(|replica| replica.machine().memory_bytes_of(record.id)).sum();
                 let listed = all
                     || keys > 0
@@ -392,7 +394,9 @@ impl<'a> Inspector<'a> {
         let is_in_local_group = is_available(record.id) || record.is_local_to(self.env.me());
         match record.closing() {
             Some(_) => "closing",
-            None if is_in_local_group && self.raft.is_damaged(self.raft.view().local_group) => "damaged",
+            None if is_in_local_group && self.raft.replicas().is_damaged(self.raft.view().local_group) => {
+                "damaged"
+            }
             None => "open",
         }
     }

@@ -104,7 +104,7 @@ impl Monitoring<'_> {
     fn push_to_monitors(&mut self, from: &str, spec: &Spec, args: &[&[u8]], except: Option<ClientId>) {
         let wall = self.env.wall().0;
         let mut line = format!("+{}.{:03}000 [{from}]", wall / 1000, wall % 1000);
-        let allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
+        let allowance = self.raft.memory().fit_to_resident(self.env, self.raft.memory().allowance(self.env));
         let bytes_max = allowance.map_or(usize::MAX, |it| it.work_bytes / WORK_PER_SHOWN_BYTE);
         write_arguments(&mut line, &redacted(spec, args), bytes_max);
         line.push_str("\r\n");

@@ -135,7 +135,7 @@ impl SlowLog {
 impl Diagnostics<'_> {
     /// Moves the slow operations that the replicas have reported into the slow log.
     pub fn flush_slow_log(&mut self) {
-        for (ticket, op, events) in self.raft.take_slow_ops() {
+        for (ticket, op, events) in self.raft.observers_mut().take_slow_ops() {
             let took = self.env.now().since(ticket.since());
             let Some(client) = self.connections.peek(ticket) else { continue };
             match decode_op(&mut &op[..]) {

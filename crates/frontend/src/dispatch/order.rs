@@ -126,7 +126,7 @@ impl Frontend<'_> {
         self.state.pipeline.takes_only_reads = is_spread;
         // In `Batch::Log`, later commands would pass a write that has to wait for memory.
         let may_await_memory =
-            spec.is_write() && self.raft.may_grant(self.env) && !command::is_bounded(spec, args);
+            spec.is_write() && self.raft.memory().may_grant(self.env) && !command::is_bounded(spec, args);
         let batch = match *route {
             Route::One(_) if !is_plain || collects || may_await_memory => Batch::Pipeline,
             Route::One(group) if group == self.raft.view().local_group => Batch::Log(group),
@@ -191,12 +191,12 @@ impl Frontend<'_> {
             || self.state.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
         // A command on a leaderless shard stays out, so that earlier commands don't wait or fail with it.
         let has_leader =
-            |group: GroupId| self.raft.leader_state(group).is_some_and(|hint| hint.missing_since.is_none());
+            |group: GroupId| self.raft.leaders().hint(group).is_some_and(|hint| hint.missing_since.is_none());
         // A transaction hides the access times that OBJECT reports, and emits no `keymiss` if it writes.
         let reports_usage = spec.container() == id::OBJECT
             || spec.is_readonly()
                 && !open.takes_only_reads
-                && self.raft.event_classes().has(EventClass::KeyMiss);
+                && self.raft.observers().event_classes().has(EventClass::KeyMiss);
         let is_plain_read = !spec.is_write() && route.is_some_and(|route| !route.is_optimistic(spec));
         !open.is_full()
             && (is_plain_read || !open.takes_only_reads)

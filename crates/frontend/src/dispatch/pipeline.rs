@@ -33,7 +33,7 @@ impl Frontend<'_> {
             && !spec.is_write()
             && self.invalidator().track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
-        self.state.pipeline.expect_reply(self.env, self.raft.estimate_read(&invocation));
+        self.state.pipeline.expect_reply(self.env, self.raft.peeker().estimate_read(&invocation));
         match route {
             Route::One(group) => self.state.pipeline.push(ticket, false, *group, &invocation),
             Route::Split(split) if !route.is_optimistic(spec) => {
@@ -66,7 +66,7 @@ impl Frontend<'_> {
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {
             // Under a memory cap, a connection that has needed a pipeline for a write keeps using them.
-            let is_needed = client.prefers_pipeline(true) && self.raft.may_grant(self.env);
+            let is_needed = client.prefers_pipeline(true) && self.raft.memory().may_grant(self.env);
             client.record_pipeline(pipeline.is_plain() && !is_needed);
         }
         if let Some((ticket, group, mut command)) = pipeline.only_write() {

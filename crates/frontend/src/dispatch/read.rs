@@ -33,7 +33,7 @@ impl ShardReader<'_> {
         let (ordered, is_behind_run) = (client.has_pending_at(group), client.has_held_replies());
         let mut yields = false;
         if !ordered
-            && (client.can_hold_reply() || self.raft.is_leased(self.env, group))
+            && (client.can_hold_reply() || self.raft.replicas().is_leased(self.env, group))
             && let Some(read) = self.raft.begin_local_read(
                 &mut Io::new(self.env, self.connections),
                 group,
@@ -70,7 +70,7 @@ impl ShardReader<'_> {
         // local reads.
         let is_stuck = ordered
             && self.raft.is_serving(group)
-            && !self.raft.is_leased(self.env, group)
+            && !self.raft.replicas().is_leased(self.env, group)
             && !self.raft.has_value_caches();
         if let Some(client) = self.connections.get(connection)
             && (yields || is_stuck && !client.has_more() && client.batch() == Some(Batch::Reads(group)))
@@ -108,7 +108,11 @@ impl ShardReader<'_> {
     pub(super) fn forward_waiting_reads(&mut self, connection: ConnectionId, group: GroupId) {
         if let Some(client) = self.connections.at(connection).filter(|it| it.reads_at_follower(group)) {
             let client = client.id();
-            self.raft.forward_waiting_reads(&mut Io::new(self.env, self.connections), group, client);
+            self.raft.followers().forward_waiting_reads(
+                &mut Io::new(self.env, self.connections),
+                group,
+                client,
+            );
         }
     }
 
@@ -124,18 +128,19 @@ impl ShardReader<'_> {
         let Some(client) = self.connections.get(connection) else { return false };
         let grant_min = client.grant_min(self.raft.next_grant_request());
         let accepts_stale = self.raft.view().reads.accepts_stale(client.user().name());
-        let stale = if accepts_stale { self.raft.stale_grant(self.env, group) } else { None };
+        let stale = if accepts_stale { self.raft.followers().stale_grant(self.env, group) } else { None };
         if let Some(grant) = stale.filter(|_| !ordered)
             && (grant_min.is_some_and(|min| grant.request >= min)
                 || base::bug!(self.env.config().bugs.reads.stale_ignores_replies))
-            && self.raft.permits_stale_read(self.env, &grant, read)
+            && self.raft.followers().permits_stale_read(self.env, &grant, read)
         {
             self.trace_read(connection, group, Kind::Stale, grant.age_ms());
-            self.connections
-                .reply_now(connection, |out| self.raft.run_stale_read(self.env, &grant, read, out));
+            self.connections.reply_now(connection, |out| {
+                self.raft.followers().run_stale_read(self.env, &grant, read, out)
+            });
             return true;
         }
-        if !self.raft.should_await_grant(self.env, group, read) {
+        if !self.raft.followers().should_await_grant(self.env, group, read) {
             return false;
         }
         let follows_forwarded = ordered && !client.reads_at_follower(group);
@@ -154,7 +159,7 @@ impl ShardReader<'_> {
             client.keep_grant_min(grant_min);
             client.set_reads_at_follower(group, true);
         }
-        self.raft.await_grant(self.env, group, ticket, read);
+        self.raft.followers().await_grant(self.env, group, ticket, read);
         true
     }
 

@@ -41,7 +41,7 @@ fn portable_restore(
     args: &[&[u8]],
 ) -> Result<Option<Vec<Vec<u8>>>, RequestError> {
     let Some(dump) = args.get(3).filter(|dump| rdb::is_foreign_dump(dump)) else { return Ok(None) };
-    let account = raft.least_allowance(env).map(Account::new);
+    let account = raft.memory().least_allowance(env).map(Account::new);
     if account.is_some() {
         rdb::charge_dump(dump, Meter::of(&account)).map_err(RequestError::of_overdraft)?;
     }

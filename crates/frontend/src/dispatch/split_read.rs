@@ -27,8 +27,13 @@ impl ShardReader<'_> {
         split: &Split<'_>,
     ) -> bool {
         let can_hold = self.connections.at(connection).is_some_and(Client::can_hold_reply);
-        let is_local =
-            |group| if can_hold { self.raft.is_serving(group) } else { self.raft.is_leased(self.env, group) };
+        let is_local = |group| {
+            if can_hold {
+                self.raft.is_serving(group)
+            } else {
+                self.raft.replicas().is_leased(self.env, group)
+            }
+        };
         if !split.groups().all(is_local) {
             return false;
         }
@@ -50,7 +55,7 @@ impl ShardReader<'_> {
             ranges.push((group, start..output.len()));
             self.trace_read(connection, group, Kind::Read, 0);
             // Each shard meters only its own part of the reply, so the total is checked here.
-            if let Err(error) = self.raft.check_reply_size(self.env, output.len()) {
+            if let Err(error) = self.raft.memory().check_reply_size(self.env, output.len()) {
                 self.connections.reply_error(connection, error);
                 return true;
             }

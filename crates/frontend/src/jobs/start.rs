@@ -42,7 +42,8 @@ impl JobCommands<'_> {
         }
         spec.user = client.user().name().clone();
         let index = client.database();
-        spec.database = self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index))?;
+        spec.database =
+            self.raft.database(index).ok_or_else(|| self.raft.replicas().missing_database_error(index))?;
         if let Some(error) = self.available.initial_sync_error(self.env, spec.database) {
             return Err(error.into());
         }

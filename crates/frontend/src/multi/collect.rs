@@ -92,7 +92,7 @@ impl Frontend<'_> {
             commands.push(Queued::OnKeys(Merged { spec, protocol, parts: groups.len(), merge }));
             for group in groups {
                 let part = by_shard.get_mut(&group).and_then(Iterator::next).expect("the plan has each part");
-                self.state.pipeline.expect_reply(self.env, self.raft.estimate_read(part));
+                self.state.pipeline.expect_reply(self.env, self.raft.peeker().estimate_read(part));
                 parts.push((local.unwrap_or(group), part));
             }
         }

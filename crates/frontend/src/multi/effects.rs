@@ -117,7 +117,8 @@ impl Planner<'_> {
             }
             (id::FUNCTION_LOAD, [.., source]) => sources.push(source.clone()),
             (id::FUNCTION_RESTORE, [_, _, dump, ..]) => {
-                sources = libraries_in_dump(dump, self.raft.least_allowance(self.env)).unwrap_or_default()
+                sources =
+                    libraries_in_dump(dump, self.raft.memory().least_allowance(self.env)).unwrap_or_default()
             }
             _ => {}
         }
@@ -165,7 +166,8 @@ impl Planner<'_> {
                     if name == NOTIFY_KEYSPACE_EVENTS
                         && let Some(classes) = EventClasses::parse(&value)
                     {
-                        earlier.events = (classes != self.raft.event_classes()).then_some(spec.name);
+                        earlier.events =
+                            (classes != self.raft.observers().event_classes()).then_some(spec.name);
                     } else if ["listpack", "ziplist", "intset"].iter().any(|form| name.contains(form))
                         && self.raft.catalog().and_then(|it| it.setting(&name)) != Some(&value)
                     {

@@ -252,8 +252,8 @@ pub(super) fn exec_shortage(
     }
     let mut scripts = queued.commands.iter().filter(|(spec, _)| spec.scope == Scope::Script).peekable();
     scripts.peek()?;
-    raft.free_memory(&mut Io::new(env, connections));
-    let is_refused = raft.is_out_of_memory()
+    raft.evictor().free_memory(&mut Io::new(env, connections));
+    let is_refused = raft.memory_view().is_out_of_memory()
         && scripts.any(|(spec, args)| coordinator.script_needs_memory(raft, spec, &args[1]));
     is_refused.then(|| abort(OUT_OF_MEMORY))
 }

@@ -75,7 +75,7 @@ impl Cursors {
             return output;
         };
         let bytes = output.len() + self.bytes() as usize;
-        let free_bytes = raft.health_of(env, env.me()).memory_free.unwrap_or(u64::MAX);
+        let free_bytes = raft.memory().health_of(env, env.me()).memory_free.unwrap_or(u64::MAX);
         if pages.outlast(options.count) && output.len() as u64 > free_bytes {
             return error_reply(format_args!(
                 "OOM the cursor needs {} bytes, and the node's memory cap leaves {free_bytes} for it. Read other \
@@ -99,7 +99,7 @@ impl Cursors {
             read_at: env.now(),
         };
         let page = self.read(1 + env.rng().below(ID_MAX), cursor, protocol);
-        raft.set_retained_bytes(self.bytes());
+        raft.memory_mut().set_retained_bytes(self.bytes());
         page.into()
     }
 

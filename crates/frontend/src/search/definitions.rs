@@ -25,7 +25,7 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        if spec.flags.has(command::Flags::DENYOOM) && self.raft.is_out_of_memory() {
+        if spec.flags.has(command::Flags::DENYOOM) && self.raft.memory_view().is_out_of_memory() {
             return Err(OUT_OF_MEMORY.into());
         }
         let change = match spec.id {
@@ -137,7 +137,8 @@ impl Frontend<'_> {
         let database = searchable_database(self.raft, index, spec, args)?;
         let is_permitted = |id| {
             self.raft
-                .index_definition(id)
+                .indexes()
+                .definition(id)
                 .is_some_and(|it| may_use_index(self.connections, connection, spec, args, &it.schema))
         };
         let all = index_table(self.raft)?.all();

@@ -103,7 +103,7 @@ impl Frontend<'_> {
         self.state.searches.cursors.expire(self.env.now(), |database, name| {
             self.raft.catalog().is_none_or(|it| it.indexes().find(database, name).is_some())
         });
-        self.raft.set_retained_bytes(self.state.searches.cursors.bytes());
+        self.raft.memory_mut().set_retained_bytes(self.state.searches.cursors.bytes());
         for id in Vec::from_iter(self.state.searches.active.keys().copied()) {
             self.with_searcher(|it| it.tick(id));
         }

@@ -247,14 +247,14 @@ impl Searcher<'_> {
         if !self.env.is_large_read(own as u64) {
             return Ok(());
         }
-        self.raft.check_reply_size(self.env, own)?;
+        self.raft.memory().check_reply_size(self.env, own)?;
         let all = self.active.values().map(|it| it.answer_bytes).sum::<usize>() + bytes;
         let is_oldest = self.active.range(..id).all(|(_, older)| older.answer_bytes == 0);
         // A search in a transaction can't start again.
         if is_oldest || search.is_some_and(|it| it.is_in_transaction) {
             return Ok(());
         }
-        self.raft.check_reply_size(self.env, all).map_err(|_| RequestError::MemoryBusy)
+        self.raft.memory().check_reply_size(self.env, all).map_err(|_| RequestError::MemoryBusy)
     }
 
     /// Restarts a paused command, or ends a search that has lost its client or reached its TIMEOUT.
@@ -366,8 +366,9 @@ impl Searcher<'_> {
     fn fork_stale(&mut self, search: &Search) -> Option<Fork> {
         let (grant_min, Prepared { definition, epoch, .. }) = (search.grant_min?, &search.prepared);
         let [group] = self.raft.view().groups_of(definition.database)[..] else { return None };
-        let grant = self.raft.stale_grant(self.env, group).filter(|grant| grant.request >= grant_min)?;
-        let fork = self.raft.fork_stale(self.env, &grant, definition, *epoch)?;
+        let grant =
+            self.raft.followers().stale_grant(self.env, group).filter(|grant| grant.request >= grant_min)?;
+        let fork = self.raft.followers().fork_stale(self.env, &grant, definition, *epoch)?;
         self.env.trace(TraceKey::Scatter(search.id), group, Kind::Stale, grant.age_ms());
         Some(fork)
     }
@@ -378,7 +379,7 @@ impl Searcher<'_> {
         let waiter = Waiter::Search { id, group: GroupId::META, since: searches[0].since };
         let indexes = searches.iter().map(|it| (&it.prepared.definition, it.prepared.epoch));
         self.raft.fork_and_confirm(&mut Io::new(self.env, self.connections), waiter, indexes.clone())
-            || self.raft.fork_at_followers(self.env, waiter, indexes)
+            || self.raft.followers().fork_cut(self.env, waiter, indexes)
     }
 
     /// Searches local forks of all shards.
@@ -400,7 +401,7 @@ impl Searcher<'_> {
         (search.order.is_stale, search.order.has_restarted) = (false, true);
         search.attempted_at = self.env.now();
         if search.prepared.spec.id == id::FT_DROPINDEX {
-            if self.raft.index_definition(search.prepared.definition.id).is_none() {
+            if self.raft.indexes().definition(search.prepared.definition.id).is_none() {
                 let has_deleted = std::mem::take(&mut search.has_deleted);
                 let rest = if has_deleted { ", after some of its keys were deleted" } else { "" };
                 return reply_with(error_reply(format!("ERR {}{rest}", Rejection::IndexChanged.text())));

@@ -109,9 +109,9 @@ fn searches_at_once(
 ) -> bool {
     let (view, client) = (raft.view(), connections.at(connection));
     match view.shards[..] {
-        _ if view.shards.iter().all(|group| raft.is_leased(env, *group)) => true,
+        _ if view.shards.iter().all(|group| raft.replicas().is_leased(env, *group)) => true,
         [only] if client.is_some_and(|it| view.reads.accepts_stale(it.user().name())) => {
-            raft.stale_grant(env, only).is_some()
+            raft.followers().stale_grant(env, only).is_some()
         }
         _ => false,
     }

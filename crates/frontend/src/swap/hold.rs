@@ -45,7 +45,7 @@ impl Swaps {
         is_local(database)
             && (self.by_client.values().any(|swap| swap.holds_local)
                 || open.is_some_and(|open| {
-                    may_have_effects(open) && open.moves(database) && raft.outage().is_none()
+                    may_have_effects(open) && open.moves(database) && raft.service().outage().is_none()
                 }))
     }
 }
@@ -109,14 +109,14 @@ impl Swapper<'_> {
     #[cold]
     pub(crate) fn hold_for_swap(&mut self, connection: ConnectionId, since: Time) -> bool {
         let Some(client) = self.connections.at(connection) else { return false };
-        let is_cut_off = self.raft.outage().is_some() && client.needs_quorum(self.raft);
+        let is_cut_off = self.raft.service().outage().is_some() && client.needs_quorum(self.raft);
         if is_cut_off || self.env.now().since(since) >= self.env.config().request_timeout * 4 / 5 {
             return false;
         }
         base::mark!("command_held_for_swap");
         self.swap_hold.held.insert(client.id());
         self.connections.get(connection).into_iter().for_each(Client::hold);
-        self.raft.subscribe_to_commits(self.env);
+        self.raft.observers_mut().subscribe_to_commits(self.env);
         true
     }
 

@@ -256,14 +256,14 @@ impl Exporter<'_> {
             return self.export_functions(connection, spec.id == id::SYNC && replconf.rdb_only);
         }
         if self.raft.database(index).is_none() {
-            return Err(self.raft.missing_database_error(index));
+            return Err(self.raft.replicas().missing_database_error(index));
         }
         if self.env.faults_of(self.env.me()).contains(&Fault::LocalGroupDamaged) {
             return Err(LOCAL_GROUP_DAMAGED.into());
         }
         // A replica retries every second, so check for foreseeable failures before taking any snapshot.
         if replconf.rdb_only {
-            let fields_expire = self.raft.replicas().any(Replica::fields_expire);
+            let fields_expire = self.raft.replicas().iter().any(Replica::fields_expire);
             self.held_obstacle()
                 .map_or_else(|| choose_version(replconf, fields_expire), Err)
                 .map_err(|why| format!("ERR the data can't be given: {why}"))?;
@@ -409,7 +409,7 @@ impl Exporter<'_> {
                 export.check_remote_part(at, self.env)?;
                 continue;
             }
-            self.raft.keep_snapshot(group, self.env.now());
+            self.raft.snapshots_of(group).into_iter().for_each(|it| it.keep(self.env.now()));
             if let Some(replica) = self.raft.replica(group) {
                 export.check_local_part(at, replica)?;
             }

@@ -111,7 +111,7 @@ impl Exporter<'_> {
         // private changes. Their length is later subtracted from the stream's offset.
         self.stream.selected = None;
         self.stream.followers.insert(client, Follower::new(address, replconf, id, self.env.now()));
-        self.raft.set_streaming(true);
+        self.raft.observers_mut().set_streaming(true);
     }
 
     /// Answers `PSYNC id offset` with the rest of the stream. Returns false if the backlog doesn't have it.
@@ -227,7 +227,7 @@ impl Exporter<'_> {
         }
         let mut output = Output::new(self.stream.selected);
         output.push(&Vec::from_iter(self.library_changes().into_iter().map(|command| (None, command))));
-        let applied = self.raft.take_stream_changes();
+        let applied = self.raft.observers_mut().take_stream_changes();
         let failures = applied.iter().filter_map(|change| self.encode_change(change, &mut output).err());
         if let Some(why) = failures.reduce(|first, _| first) {
             // A follower that still awaits its snapshot may get one shard's change in that snapshot. A
@@ -277,7 +277,8 @@ impl Exporter<'_> {
         (self.stream.selected, self.stream.streamed_at) = (output.selected, self.env.now());
         // Under a memory cap, the backlog and the followers' buffers share the allowance of one request.
         let buffers = 1 + self.stream.followers.len();
-        let room_bytes = self.raft.allowance(self.env).map_or(usize::MAX, |it| it.work_bytes / buffers);
+        let room_bytes =
+            self.raft.memory().allowance(self.env).map_or(usize::MAX, |it| it.work_bytes / buffers);
         self.stream.backlog.append(output, self.raft.view().attached.backlog_bytes.min(room_bytes));
         for client in Vec::from_iter(self.stream.followers.keys().copied()) {
             let has_snapshot = self.stream.followers.get(&client).is_some_and(|it| !it.awaits_snapshot());
@@ -338,7 +339,7 @@ impl Exporter<'_> {
     fn end_unless_needed(&mut self) {
         if self.stream.followers.is_empty() && !self.stream.backlog.is_needed() {
             (self.stream.base_offset, self.stream.backlog) = (None, Backlog::default());
-            self.raft.set_streaming(false);
+            self.raft.observers_mut().set_streaming(false);
         }
     }
 

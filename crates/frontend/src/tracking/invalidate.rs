@@ -136,7 +136,8 @@ impl Invalidator<'_> {
         args: &[&[u8]],
         tracked: bool,
     ) {
-        let Some(client) = self.connections.get(connection).filter(|_| tracked || self.raft.is_tracking())
+        let Some(client) =
+            self.connections.get(connection).filter(|_| tracked || self.raft.observers().is_tracking())
         else {
             return;
         };
@@ -158,23 +159,23 @@ impl Invalidator<'_> {
     /// Updates the set of unobserved groups. When a group becomes unobserved, clients are told to flush their
     /// caches.
     pub(crate) fn tick(&mut self) {
-        if !self.raft.is_tracking() {
+        if !self.raft.observers().is_tracking() {
             return;
         }
         let prompt = self.env.disk().is_responsive(self.env.now(), self.env.config().election_timeout);
         let is_lost = |group: &GroupId| {
-            let missing = self.raft.leader_state(*group).and_then(|state| state.missing_since);
+            let missing = self.raft.leaders().hint(*group).and_then(|state| state.missing_since);
             missing.is_some_and(|since| self.env.now().since(since) > self.env.silence_timeout())
         };
         let unobserved: BTreeSet<GroupId> = match prompt {
-            true => self.raft.leaderless_shards().filter(is_lost).collect(),
+            true => self.raft.leaders().leaderless_shards().filter(is_lost).collect(),
             false => self.raft.view().shards.iter().copied().collect(),
         };
         let lost_any = !unobserved.is_subset(&self.tracking.unobserved);
         self.tracking.unobserved = unobserved;
         if lost_any {
             base::mark!("tracking_may_miss_changes");
-            self.raft.report_unknown_changes();
+            self.raft.observers_mut().report_unknown_changes();
         }
         self.flush_broadcast_clients();
     }
@@ -208,8 +209,8 @@ impl Invalidator<'_> {
 
     /// Turns the replicas' reporting of changed keys on or off, depending on whether any client tracks.
     pub(crate) fn update_tracking_enabled(&mut self) {
-        self.raft.set_tracking(self.env, !self.tracking.is_empty());
-        if !self.raft.is_tracking() {
+        self.raft.observers_mut().set_tracking(self.env, !self.tracking.is_empty());
+        if !self.raft.observers().is_tracking() {
             self.tracking.unobserved = BTreeSet::new();
         }
     }
@@ -224,7 +225,7 @@ impl Invalidator<'_> {
     pub(crate) fn flush_invalidations(&mut self) {
         let mut flushed = false;
         let mut broadcast: BTreeMap<Bytes, BTreeMap<Bytes, Option<ClientId>>> = BTreeMap::new();
-        for change in self.raft.take_key_changes() {
+        for change in self.raft.observers_mut().take_key_changes() {
             match change.key {
                 // One command may empty many databases.
                 ChangedKey::All if flushed => {}

@@ -5,7 +5,7 @@
 //! after everything that can change a deadline: a flush, key expiry, the periodic tick, a new clock or
 //! timing.
 
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use base::{Core, GroupId, Time};
 use env::{Env, Io};
@@ -13,9 +13,13 @@ use std::collections::BTreeSet;
 
 /// The deadlines of all replicas.
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
+pub struct Timers {
     protocols: Deadlines,
     expiries: Deadlines,
+    /// Whether DEBUG SET-ACTIVE-EXPIRE has switched expiry off.
+    is_expiry_off: bool,
+    /// Whether CLIENT PAUSE has suspended expiry.
+    is_expiry_paused: bool,
 }
 
 /// At most one deadline for each group.
@@ -35,61 +39,72 @@ struct ReplicaTimer {
 }
 
 impl MultiRaft {
+    /// The replicas' deadlines, to switch expiry on and off.
+    #[inline]
+    pub fn timers_mut(&mut self) -> &mut Timers {
+        &mut self.timers
+    }
+
+    /// The replicas' deadlines, and the switches of expiry.
+    #[inline]
+    pub fn timers(&self) -> &Timers {
+        &self.timers
+    }
+
     /// Expires due keys, and marks replicas whose protocol deadline has passed for the next flush.
     pub fn fire_timers(&mut self, io: &mut Io) {
         let now = io.env.now();
-        let expiring = self.timers.expiries.due(now).take_while(|_| self.may_expire(io.env));
+        let expiring = self.timers.expiries.due(now).take_while(|_| self.timers.may_expire(io.env));
         for group in expiring.collect::<Vec<_>>() {
-            if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+            if let Some(replica) = self.replicas.get_mut(group) {
                 replica.expire(&mut self.shared.context(io));
             }
-            self.update_timer(io.env, group.0 as usize);
+            self.timers.update(&self.replicas, io.env, group);
         }
         self.shared.dirty.extend(self.timers.protocols.due(now));
     }
+}
 
+impl Timers {
     /// Sets whether the shards led here remove expired keys (DEBUG SET-ACTIVE-EXPIRE).
     pub fn set_active_expire(&mut self, active: bool) {
-        self.active_expire = active;
+        self.is_expiry_off = !active;
     }
 
     /// Suspends or resumes expiry, for CLIENT PAUSE.
     pub fn set_expiry_paused(&mut self, paused: bool) {
-        self.expiry_paused = paused;
+        self.is_expiry_paused = paused;
     }
 
     /// Whether this node must change no key on its own, because its clients are paused.
     pub fn is_paused(&self) -> bool {
-        self.expiry_paused
+        self.is_expiry_paused
     }
 
     /// Refreshes the timer of a replica that may have changed.
-    pub(crate) fn update_timer(&mut self, env: &Env, index: usize) {
-        let replica = self.replicas[index].active();
-        let timer = replica.map_or(ReplicaTimer::NONE, |replica| ReplicaTimer::of(replica, env));
-        self.timers.protocols.set(index, timer.protocols);
-        self.timers.expiries.set(index, timer.expiry);
+    pub(crate) fn update(&mut self, replicas: &Replicas, env: &Env, group: GroupId) {
+        let timer = replicas.get(group).map_or(ReplicaTimer::NONE, |it| ReplicaTimer::of(it, env));
+        self.protocols.set(group, timer.protocols);
+        self.expiries.set(group, timer.expiry);
     }
 
     /// Refreshes all timers, after a change of the wall clock or the timing.
-    pub(crate) fn update_timers(&mut self, env: &Env) {
-        for index in 0..self.replicas.len() {
-            self.update_timer(env, index);
-        }
+    pub(crate) fn update_all(&mut self, replicas: &Replicas, env: &Env) {
+        replicas.groups().for_each(|group| self.update(replicas, env, group));
     }
 
     /// The earliest deadline of any replica.
-    pub(crate) fn next_timer(&self, env: &Env) -> Time {
-        let Timers { protocols, expiries } = &self.timers;
+    pub(crate) fn deadline(&self, env: &Env) -> Time {
+        let Self { protocols, expiries, .. } = self;
         if self.may_expire(env) { protocols.first().min(expiries.first()) } else { protocols.first() }
     }
 
     /// Panics if a replica would be woken too late. A timer that is already due fires at once, so it is never
     /// late.
-    pub(crate) fn check_timers(&self, env: &Env) {
+    pub(crate) fn check(&self, replicas: &Replicas, dirty: &[GroupId], env: &Env) {
         let now = env.now();
-        for replica in self.replicas().filter(|replica| !self.shared.dirty.contains(&replica.group)) {
-            let Timers { protocols, expiries } = &self.timers;
+        for replica in replicas.iter().filter(|replica| !dirty.contains(&replica.group)) {
+            let Self { protocols, expiries, .. } = self;
             let timer =
                 ReplicaTimer { protocols: protocols.of(replica.group), expiry: expiries.of(replica.group) };
             let actual = ReplicaTimer::of(replica, env);
@@ -106,11 +121,9 @@ impl MultiRaft {
 
     /// Whether the shards led here may remove expired keys.
     fn may_expire(&self, env: &Env) -> bool {
-        self.active_expire && !self.expiry_paused && !env.clock_skewed()
+        !self.is_expiry_off && !self.is_expiry_paused && !env.clock_skewed()
     }
-}
 
-impl Timers {
     /// Whether a group's protocols have something to do.
     #[inline]
     pub(crate) fn is_due(&self, group: GroupId, now: Time) -> bool {
@@ -134,12 +147,13 @@ impl ReplicaTimer {
 }
 
 impl Deadlines {
-    /// Sets the deadline of the group at `index`. `Time::MAX` means no deadline.
-    fn set(&mut self, index: usize, at: Time) {
+    /// Sets a group's deadline. `Time::MAX` means no deadline.
+    fn set(&mut self, group: GroupId, at: Time) {
+        let index = group.0 as usize;
         if self.by_group.len() <= index {
             self.by_group.resize(index + 1, Time::MAX);
         }
-        let (before, group) = (std::mem::replace(&mut self.by_group[index], at), GroupId(index as u32));
+        let before = std::mem::replace(&mut self.by_group[index], at);
         if before != at {
             self.in_order.remove(&(before, group));
             self.in_order.extend((at != Time::MAX).then_some((at, group)));

@@ -5,8 +5,7 @@
 //! whole cut fails.
 
 use super::queue::permits_read;
-use super::{Follower, is_locked, suits_followers};
-use crate::groups::MultiRaft;
+use super::{Follower, Followers, is_locked, suits_followers};
 use crate::indexes::ForkRequest;
 use crate::shared::Context;
 use base::{GroupId, MappingEpoch};
@@ -112,10 +111,10 @@ impl Cuts {
     }
 }
 
-impl MultiRaft {
+impl Followers<'_> {
     /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether the
     /// read has begun. The result comes from `poll_cut`.
-    pub fn read_at_followers(
+    pub fn read_cut(
         &mut self,
         env: &mut Env,
         waiter: Waiter,
@@ -129,21 +128,24 @@ impl MultiRaft {
             })
         };
         let work = parts.iter().map(|(group, part)| (*group, Work::Operations(part.operations.clone())));
-        parts.iter().all(|(group, part)| self.follower(*group).is_some() && is_plain(part))
+        parts
+            .iter()
+            .all(|(group, part)| self.replicas.follower(self.view, *group).is_some() && is_plain(part))
             && self.begin_cut(env, waiter, work.collect())
     }
 
     /// Begins to fork `indexes` on all their shards at this node's followers, if that is likely to succeed.
     /// Returns whether the cut has begun. The forks come from `poll_cut`.
-    pub fn fork_at_followers<'a>(
+    pub fn fork_cut<'a>(
         &mut self,
         env: &mut Env,
         waiter: Waiter,
         indexes: impl Iterator<Item = (&'a Definition, MappingEpoch)>,
     ) -> bool {
-        let forks = indexes.flat_map(|(definition, epoch)| self.fork_requests(definition, epoch));
-        let work: Option<Vec<_>> =
-            forks.map(|(group, fork)| self.follower(group).map(|_| (group, Work::Fork(fork)))).collect();
+        let forks = indexes.flat_map(|(definition, epoch)| ForkRequest::all(self.view, definition, epoch));
+        let work: Option<Vec<_>> = forks
+            .map(|(group, fork)| self.replicas.follower(self.view, group).map(|_| (group, Work::Fork(fork))))
+            .collect();
         work.is_some_and(|work| self.begin_cut(env, waiter, work))
     }
 
@@ -218,7 +220,7 @@ impl Follower<'_> {
         if !is_read || result.outcomes.len() + result.forks.len() == *parts {
             cuts.finish(cx.env, part.cut, is_read);
         }
-        cx.shared.record_result(result_bytes);
+        cx.shared.memory.record_result(result_bytes);
         self.make_room_for_accesses(cx.env, cx.shared);
     }
 }

@@ -256,7 +256,7 @@ impl Follower<'_> {
             (*arrived_at, Kind::Replied, leader),
             (cx.env.now(), Kind::Read, me),
         ];
-        cx.shared.record_slow(cx.env, self.group, waiter, query, &events);
+        cx.shared.observers.record_slow(cx.env, self.group, waiter, query, &events);
         let time =
             if base::bug!(self.machine.bugs().reads.uses_own_clock) { cx.env.wall() } else { point.time };
         let (input, bytes_max) = (cx.shared.read_input(cx.env, time), cx.env.config().inline_work_bytes_max);
@@ -299,7 +299,7 @@ pub(super) fn permits_read(machine: &StateMachine, shared: &Shared, op: &Op<'_>,
             matches!(read.spec.group, Group::List | Group::SortedSet | Group::Geo | Group::Stream);
         point.has_woken && (is_popped || read.spec.group == Group::Generic)
             || !point.is_time_current && read.spec.scope == Scope::Keys && shows_time(read.spec)
-            || !shared.can_report_accesses(read)
+            || !shared.memory.can_report_accesses(read)
     };
     !is_locked(machine, op)
         && (!machine.checks_routing()

@@ -1,8 +1,8 @@
 //! Requests grants, hands them to the followers, and gives up on grants that take too long.
 
 use super::queue::{BatchState, SentRequest};
-use super::round_trip;
-use crate::groups::{MultiRaft, ReplicaState};
+use super::{Followers, round_trip};
+use crate::groups::{MultiRaft, Replicas};
 use base::{Acknowledgement, Duration, GroupId, NodeId, Time};
 use catalog::Feature;
 use env::Io;
@@ -61,12 +61,16 @@ impl MultiRaft {
     pub fn next_grant_request(&self) -> u64 {
         self.shared.follower_reads.requests.next_number
     }
+}
 
+impl Replicas {
     /// The local follower's statement that it still follows its leader, for a request that is sent now.
     pub fn acknowledgement(&self, group: GroupId) -> Option<Acknowledgement> {
-        self.replica(group)?.raft.acknowledgement()
+        self.get(group)?.raft.acknowledgement()
     }
+}
 
+impl Followers<'_> {
     /// Sends one request to each node that leads a shard with new reads.
     pub(super) fn flush_grant_requests(&mut self, io: &mut Io) {
         let (now, requests) = (io.env.now(), &mut self.shared.follower_reads.requests);
@@ -75,9 +79,11 @@ impl MultiRaft {
         requests.send_at = None;
         let mut by_leader = BTreeMap::<NodeId, Vec<GroupId>>::new();
         for group in unsent {
-            if let Some(leader) = self.leader_of(io.env, group).filter(|it| *it != io.env.me()) {
+            if let Some(leader) =
+                self.shared.leaders.leader_of(self.replicas, io.env, group).filter(|it| *it != io.env.me())
+            {
                 by_leader.entry(leader).or_default().push(group);
-            } else if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+            } else if let Some(replica) = self.replicas.get_mut(group) {
                 replica.follower().forward_all_reads(&mut self.shared.context(io));
             }
         }
@@ -87,15 +93,16 @@ impl MultiRaft {
                 continue;
             };
             let request = SentRequest { number, leader, sent_at: now, epoch: self.view.swaps.epoch() };
-            for group in &groups {
-                if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+            for &group in &groups {
+                if let Some(replica) = self.replicas.get_mut(group) {
                     replica.read_queue.close_batch(&mut self.shared.context(io), request);
                 }
             }
             let id = RequestId { incarnation: io.env.session().incarnation, number };
             let message = match io.env.supports(Feature::ClocklessReads) {
                 true => {
-                    let groups = groups.into_iter().map(|group| (group, self.acknowledgement(group)));
+                    let groups =
+                        groups.into_iter().map(|group| (group, self.replicas.acknowledgement(group)));
                     ReadMessage::AcknowledgingRequest(id, groups.collect())
                 }
                 false => ReadMessage::GrantRequest(id, groups),
@@ -119,16 +126,14 @@ impl MultiRaft {
             sent.retain(|(number, _)| *number > id.number);
         }
         let mut parts = BTreeMap::new();
-        for (group, point) in &points {
-            if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-            {
-                replica.read_queue.record_grant(&mut self.shared.context(io), id.number, *point, &mut parts);
+        for &(group, point) in &points {
+            if let Some(replica) = self.replicas.get_mut(group) {
+                replica.read_queue.record_grant(&mut self.shared.context(io), id.number, point, &mut parts);
             }
         }
         self.shared.follower_reads.cuts.check_grant(io.env, parts, self.view.as_of >= catalog);
         for (group, _) in points {
-            if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-            {
+            if let Some(replica) = self.replicas.get_mut(group) {
                 replica.follower().serve_granted_reads(&mut self.shared.context(io));
                 if matches!(replica.read_queue.first_state(), Some(BatchState::Granted(_))) {
                     set_earlier(&mut self.shared.follower_reads.requests.expire_at, now + CATCH_UP_TIME);
@@ -141,8 +146,8 @@ impl MultiRaft {
     pub(super) fn expire_batches(&mut self, io: &mut Io) {
         let (now, mut expire_at) = (io.env.now(), None);
         for group in self.shared.follower_reads.busy.clone() {
-            let leader = self.leader_of(io.env, group);
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+            let leader = self.shared.leaders.leader_of(self.replicas, io.env, group);
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             match replica.read_queue.first_state() {
                 Some(BatchState::Requested(request)) => {
                     let config = io.env.config();

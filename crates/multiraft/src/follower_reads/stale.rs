@@ -1,8 +1,9 @@
 //! Reads with bounded staleness. A follower answers at once if it has reached a grant that it requested
 //! within the last `stale-read-ms`. While such reads arrive, the follower keeps renewing its grant.
 
+use super::Followers;
 use super::queue::permits_read;
-use crate::groups::MultiRaft;
+use crate::indexes::ForkRequest;
 use base::{Duration, GroupId, MappingEpoch, Time};
 use env::Env;
 use env::wire::reads::Point;
@@ -46,13 +47,13 @@ impl StaleGrant {
     }
 }
 
-impl MultiRaft {
+impl Followers<'_> {
     /// The local follower's grant for stale reads, if it is valid. Either way, the grant will be renewed.
     #[inline]
     pub fn stale_grant(&mut self, env: &Env, group: GroupId) -> Option<StaleGrant> {
-        self.follower(group)?;
+        self.replicas.follower(self.view, group)?;
         self.shared.follower_reads.renewals.until.insert(group, env.now() + RENEWAL_TIME);
-        let replica = self.follower(group).filter(|it| it.is_between_entries())?;
+        let replica = self.replicas.follower(self.view, group).filter(|it| it.is_between_entries())?;
         let (grant, machine, config) = (replica.read_queue.reached?, &replica.machine, env.config());
         let since = if base::bug!(config.bugs.reads.age_from_arrival) {
             grant.arrived_at
@@ -76,8 +77,8 @@ impl MultiRaft {
     /// Whether a read can be executed at the local follower under `grant`.
     #[inline]
     pub fn permits_stale_read(&mut self, env: &Env, grant: &StaleGrant, read: &Invocation<'_>) -> bool {
-        self.replicas[grant.group.0 as usize].active_mut().is_some_and(|replica| {
-            permits_read(&replica.machine, &self.shared, &Op::Command(read.clone()), &grant.point)
+        self.replicas.get_mut(grant.group).is_some_and(|replica| {
+            permits_read(&replica.machine, self.shared, &Op::Command(read.clone()), &grant.point)
                 && !replica.machine.is_cold_command(read)
                 && !replica.machine.is_long_command(read, env.config().inline_work_bytes_max)
         })
@@ -93,12 +94,12 @@ impl MultiRaft {
         out: &mut Vec<u8>,
     ) {
         base::mark!("stale_read");
-        let replica = self.replicas[grant.group.0 as usize].active_mut().expect("it has permitted the read");
+        let replica = self.replicas.get_mut(grant.group).expect("it has permitted the read");
         env.counters_mut().stale_reads += 1;
         self.shared.follower_reads.busy.insert(grant.group);
-        replica.follower().begin_reads(env, &self.shared);
+        replica.follower().begin_reads(env, self.shared);
         replica.machine.read(read, self.shared.read_input(env, grant.point.time), out);
-        replica.follower().end_reads(env, &mut self.shared);
+        replica.follower().end_reads(env, self.shared);
     }
 
     /// Forks an index under a stale grant. Returns `None` unless the grant's shard is the index's only shard.
@@ -109,8 +110,8 @@ impl MultiRaft {
         index: &Definition,
         epoch: MappingEpoch,
     ) -> Option<Fork> {
-        let [(group, request)] = self.fork_requests(index, epoch)[..] else { return None };
-        let replica = self.replica_mut(group).filter(|_| group == grant.group)?;
+        let [(group, request)] = ForkRequest::all(self.view, index, epoch)[..] else { return None };
+        let replica = self.replicas.wake(self.shared, group).filter(|_| group == grant.group)?;
         request
             .execute(&mut replica.machine, grant.point.time)
             .inspect(|_| env.counters_mut().stale_reads += 1)

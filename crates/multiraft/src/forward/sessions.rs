@@ -1,7 +1,7 @@
 //! Drives the forwarding sessions of all groups: carries requests from each `Forwarder` to its group's
 //! leader, and the replies back.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use base::codec::Decode;
 use base::{GroupId, NodeId};
 use bytes::Bytes;
@@ -26,12 +26,8 @@ impl MultiRaft {
         // The author matters only if a local replica will apply the write.
         let is_here = self.replica(group).is_some();
         let forwarder = &mut self.forwarders[group.0 as usize];
-        if self.shared.is_tracking
-            && is_here
-            && matches!(request, Request::Write(_))
-            && let Some(client) = waiter.author()
-        {
-            self.shared.noloop_writers.insert((group, forwarder.next_sequence()), client);
+        if self.shared.observers.is_tracking() && is_here && matches!(request, Request::Write(_)) {
+            self.shared.observers.record_writer(group, forwarder.next_sequence(), waiter);
         }
         forwarder.push(waiter, request, since);
         self.busy_forwarders.insert(group);
@@ -48,11 +44,11 @@ impl MultiRaft {
             let due = forwarder.poll_requests(&mut self.shared.context(io), leader);
             // Report the follower's accesses first: OBJECT IDLETIME must know of the reads before it.
             if due.iter().any(|request| matches!(request.body, ForwardOp::Read { .. }))
-                && let Some(replica) = self.replicas[index].active_mut()
+                && let Some(replica) = self.replicas.get_mut(group)
             {
                 replica.follower().report_accesses(io.env);
             }
-            let acknowledgement = self.acknowledgement(group);
+            let acknowledgement = self.replicas.acknowledgement(group);
             for mut request in due {
                 request.confirmation = match (request.confirmation, &request.body, acknowledgement) {
                     _ if !io.env.supports(Feature::ClocklessReads) => Confirmation::ByLeader,
@@ -62,8 +58,8 @@ impl MultiRaft {
                     (confirmation, ..) => confirmation,
                 };
                 if leader == Some(io.env.me()) {
-                    self.free_memory(io);
-                    if let Some(replica) = self.replicas[index].active_mut() {
+                    self.evictor().free_memory(io);
+                    if let Some(replica) = self.replicas.get_mut(group) {
                         replica.handle_forwarded(&mut self.shared.context(io), request);
                     }
                 } else if let Some(leader) = leader {
@@ -80,12 +76,12 @@ impl MultiRaft {
         if request.session.node != from || group == self.view.local_group {
             return;
         }
-        self.free_memory(io);
+        self.evictor().free_memory(io);
         if group.is_meta() && !is_supported(&request.body) {
             let rejection = Outcome::Rejected(RequestError::Other(Bytes::from_static(UNKNOWN_CHANGE)));
             return self.shared.context(io).complete(group, waiter, rejection);
         }
-        match self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        match self.replicas.get_mut(group) {
             Some(replica) => replica.handle_forwarded(&mut self.shared.context(io), request),
             None => self.shared.context(io).complete(group, waiter, Outcome::NotLeader(None)),
         }
@@ -112,20 +108,16 @@ impl MultiRaft {
     /// Records which groups have no leader, and fails the requests that have waited too long.
     pub(crate) fn tick_forwarders(&mut self, io: &mut Io) {
         let now = io.env.now();
-        for group in self.due_groups() {
+        for group in self.ticks.due() {
             let (index, leader) = (group.0 as usize, self.leader_of(io.env, group));
-            let hint = &mut self.shared.leaders[index];
-            match (leader, hint.missing_since) {
-                (Some(_), Some(_)) => (hint.missing_since, _) = (None, self.shared.leaderless.remove(&group)),
-                (None, None) => (hint.missing_since, _) = (Some(now), self.shared.leaderless.insert(group)),
-                _ => {}
-            }
+            self.shared.leaders.record_presence(group, leader.is_some(), now);
             if !self.forwarders[index].is_empty() {
                 if self.replica(group).is_some_and(|replica| replica.is_held_up(now)) {
                     self.forwarders[index].held_up_at = now;
                 }
-                let no_quorum = self.lacks_majority(io.env, group).then_some(RequestError::NoQuorum(group));
-                let refusal = self.only_copy_error(io.env, group).or(no_quorum);
+                let no_quorum =
+                    self.leaders().lacks_majority(io.env, group).then_some(RequestError::NoQuorum(group));
+                let refusal = self.replicas.only_copy_error(&self.view, io.env, group).or(no_quorum);
                 self.forwarders[index].expire(&mut self.shared.context(io), refusal.as_ref());
                 self.dirty_forwarders.insert(group);
             }

@@ -1,10 +1,9 @@
 //! Rebuilds the `CatalogView` after the local catalog has changed, and applies the new settings to the
 //! replicas.
 
-use super::{MultiRaft, ReplicaState};
-use crate::key_changes::KeyChange;
+use super::{MultiRaft, Replicas};
 use base::database::EventClasses;
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, MappingEpoch, NodeId};
+use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, NodeId};
 use catalog::Catalog;
 use catalog::settings::{attached, durability, encodings, failover, reads};
 use catalog::state::databases::is_consistent;
@@ -31,14 +30,9 @@ impl MultiRaft {
         &self.view
     }
 
-    /// The catalog log index that the view reflects.
-    pub fn view_as_of(&self) -> Index {
-        self.view.as_of
-    }
-
     /// The catalog, as far as the local replica of the meta group has applied it.
     pub fn catalog(&self) -> Option<&Catalog> {
-        self.replicas.first()?.active()?.machine.catalog()
+        self.replicas.catalog()
     }
 
     /// The open database at an index.
@@ -52,16 +46,6 @@ impl MultiRaft {
         // After a restart, the catalog may be behind the fences that it has caused in the local group.
         let local = self.view.local_group_of(database).and_then(|group| self.replica(group));
         local.map(|local| local.machine.mapping().newest()).unwrap_or_default().max(self.view.swaps.epoch())
-    }
-
-    /// The first engine of the process in which `node` runs, as far as this node knows.
-    pub fn host_of(&self, node: NodeId) -> NodeId {
-        self.catalog().map_or(node, |catalog| catalog.host_of(node))
-    }
-
-    /// The enabled classes of keyspace events (`notify-keyspace-events`).
-    pub fn event_classes(&self) -> EventClasses {
-        self.shared.event_classes
     }
 
     /// The thresholds by which OBJECT ENCODING names encodings.
@@ -94,17 +78,13 @@ impl MultiRaft {
         let (durability, reads) = (durability::from_catalog(catalog), reads::from_catalog(catalog));
         let attached = attached::from_catalog(catalog);
         let (failover, leaders) = (failover::from_catalog(catalog), catalog.leaders());
-        let removed = self.removal_noticed_at.is_some() || catalog.is_removed(env.me());
-        let any_removed =
-            self.removal_noticed_at.is_some() || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
+        let was_told = self.removals.noticed_at().is_some();
+        let removed = was_told || catalog.is_removed(env.me());
+        let any_removed = was_told || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
         let swaps = catalog.swaps().clone();
         let swapped = databases != self.view.databases || swaps.moves() != self.view.swaps.moves();
-        if self.shared.is_tracking && swapped {
-            // Databases were swapped, or one was dropped.
-            self.shared.key_changes.push(KeyChange::anything());
-        }
         if swapped {
-            self.shared.break_stream("databases were swapped, created or dropped");
+            self.shared.observers.report_gap("databases were swapped, created or dropped");
         }
         let shards: Vec<GroupId> = placement.keys().copied().filter(|group| !group.is_meta()).collect();
         let last = shards.last().copied().unwrap_or_default();
@@ -114,14 +94,17 @@ impl MultiRaft {
         }
         let new_shards =
             shards.iter().copied().filter(|group| self.view.shards.binary_search(group).is_err()).collect();
-        self.shared.event_classes = event_classes;
+        self.shared.observers.set_event_classes(event_classes);
         env.set_detailed_events(event_classes.has_any(EventClasses::DETAILED));
         (self.shared.encodings, self.shared.memory.limits, self.shared.catalog_index) =
             (encodings, memory, as_of);
-        self.set_lease_reads(env, reads.uses_leases);
+        env.config_mut().lease_reads = reads.uses_leases;
+        if std::mem::take(&mut self.was_started_with_leases) && !reads.uses_leases {
+            env.log(Level::Warn, LEASES_IGNORED);
+        }
         self.replicas_min = durability.replicas_min;
         env.fsync_mut().set_every_second(durability.every_second);
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             if let Some(keyspace) = replica.machine.keyspace_mut() {
                 keyspace.listen(event_classes);
                 keyspace.set_encodings(encodings);
@@ -153,14 +136,14 @@ impl MultiRaft {
             attached,
         };
         self.follow_view(env);
-        self.update_timing(env, timing);
+        self.timekeeper().update_timing(env, timing);
         Some(ViewChange { new_shards, databases_changed: swapped })
     }
 
     /// Lets the replicas of the shards and of the local group campaign, now that the cluster version allows
     /// them to serve data.
     pub fn end_abstention(&mut self) {
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             replica.raft.set_abstaining(false);
             self.shared.dirty.push(replica.group);
         }
@@ -169,20 +152,18 @@ impl MultiRaft {
     /// Updates the state that is derived from a new view.
     fn follow_view(&mut self, env: &mut Env) {
         let has_local_data = self.view.databases.iter().flatten().any(|it| !is_consistent(*it));
-        self.shared.turns.groups = self.view.shards.len() + usize::from(has_local_data);
+        self.shared.memory.turns.groups = self.view.shards.len() + usize::from(has_local_data);
         self.ensure_local_group(env);
-        self.refresh_indexes(env);
-        self.refresh_silence(env);
-        self.refresh_budgets(env);
+        self.indexer().refresh(env);
+        self.identity.refresh_silence(&self.view, self.shared.observers.event_classes(), env);
+        self.shared.memory.refresh_budgets(&self.replicas, env);
         self.measure_memory(env);
     }
+}
 
-    /// Adopts the cluster's `lease-reads` setting. Warns once if this node was started with
-    /// `--lease-reads yes`, but the cluster doesn't use leases.
-    fn set_lease_reads(&mut self, env: &mut Env, uses_leases: bool) {
-        env.config_mut().lease_reads = uses_leases;
-        if std::mem::take(&mut self.was_started_with_leases) && !uses_leases {
-            env.log(Level::Warn, LEASES_IGNORED);
-        }
+impl Replicas {
+    /// The first engine of the process in which `node` runs, as far as this node knows.
+    pub fn host_of(&self, node: NodeId) -> NodeId {
+        self.catalog().map_or(node, |catalog| catalog.host_of(node))
     }
 }

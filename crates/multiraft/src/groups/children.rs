@@ -8,7 +8,7 @@
 //! and isn't removed. The parent also takes no snapshot before the catalog has finished the split. A follower
 //! that installed such a snapshot would skip the split, perhaps before a majority has the child.
 
-use super::{MultiRaft, ReplicaState};
+use super::{MultiRaft, REPLICA_GONE, ReplicaState, Replicas};
 use crate::replica::Replica;
 use crate::startup::{LoadingReplica, Source};
 use base::{GroupId, ReplicaId, Time};
@@ -75,6 +75,24 @@ impl Children {
             }
         }
     }
+
+    /// Panics if a restart would leave a child without its state.
+    pub(super) fn check(&self, replicas: &Replicas) {
+        for (child, parent) in &self.parents {
+            if let Some((child, parent)) =
+                replicas.get(*child).filter(|it| it.snapshot().is_inherited()).zip(replicas.get(*parent))
+            {
+                let has_log =
+                    parent.snapshot().index < child.snapshot().index && !parent.snapshots.is_installing();
+                base::invariant!(
+                    "a child without a snapshot has its parent's log",
+                    has_log,
+                    "{}",
+                    child.group
+                );
+            }
+        }
+    }
 }
 
 impl MultiRaft {
@@ -82,17 +100,10 @@ impl MultiRaft {
     /// must wait for locks. The leader then admits no new transactions before `until`.
     pub fn try_split(&mut self, io: &mut Io, open: OpenSplit, until: Time) -> bool {
         let slots: Option<SlotRange> = self.view.slots.ranges_of(open.parent).next();
-        let parent = self.replicas[open.parent.0 as usize].active_mut();
-        parent
+        self.replicas
+            .get_mut(open.parent)
             .zip(slots)
             .is_some_and(|(it, slots)| it.try_split(&mut self.shared.context(io), open, slots, until))
-    }
-
-    /// Makes new backups and exports wait for an attempt at the open split, but not beyond `until`.
-    pub fn prioritize_split(&mut self, open: OpenSplit, until: Time) {
-        if let Some(parent) = self.replicas[open.parent.0 as usize].active_mut() {
-            parent.split.urgent_until = until;
-        }
     }
 
     /// Gives the detached halves to their replicas, or frees them.
@@ -108,7 +119,7 @@ impl MultiRaft {
     fn adopt(&mut self, io: &mut Io, Detached { parent, origin, half }: Detached) {
         let Half { split: Split { child, members, at, .. }, machine } = *half;
         self.ensure_group(io.env, child);
-        let state = &mut self.replicas[child.0 as usize];
+        let state = &mut self.replicas[child];
         if matches!(state, ReplicaState::Loading(loading) if matches!(loading.source, Source::Parent(_))) {
             base::mark!("child_recovered_by_replay");
             return self.finish_loading(io.env, child, machine);
@@ -124,11 +135,11 @@ impl MultiRaft {
                 .zip([machine])
                 .for_each(|(it, half)| it.machine.discard(half));
             if self.replica(child).is_none_or(|replica| replica.machine.keyspace().is_none()) {
-                self.report_replica_gone();
+                self.shared.observers.report_gap(REPLICA_GONE);
             }
             return;
         }
-        let Some(replica) = self.replicas[child.0 as usize].active_mut() else { return };
+        let Some(replica) = self.replicas.get_mut(child) else { return };
         let record = SnapshotRecord {
             index: origin.index,
             term: origin.term,
@@ -146,9 +157,9 @@ impl MultiRaft {
     /// Whether replica `id` exists and has no state. Creates the replica, unless it has existed before. If
     /// the child's leader has addressed the replica earlier, the replica keeps its term and vote.
     fn ensure_blank(&mut self, io: &mut Io, child: GroupId, id: ReplicaId) -> bool {
-        let is_new = self.generations.get(&child).is_none_or(|last| id.generation > *last);
-        let is_loading = matches!(self.replicas[child.0 as usize], ReplicaState::Loading(_));
-        if is_new && !is_loading && !self.quarantined.contains(&child) {
+        let is_new = self.identity.is_unused(child, id);
+        let is_loading = matches!(self.replicas[child], ReplicaState::Loading(_));
+        if is_new && !is_loading && !self.identity.is_quarantined(child) {
             self.create_replica(io, child, id);
             self.shorten_embargo(io.env, child);
         }
@@ -166,8 +177,8 @@ impl MultiRaft {
     /// Releases the parents that no child needs any more, and gives up the children whose parent is lost.
     pub(crate) fn tick_children(&mut self, io: &mut Io) {
         for (child, parent) in self.shared.children.parents.clone() {
-            let is_orphan = self.replicas[parent.0 as usize].is_lost();
-            match &self.replicas[child.0 as usize] {
+            let is_orphan = self.replicas[parent].is_lost();
+            match &self.replicas[child] {
                 ReplicaState::Loading(loading) if is_orphan => {
                     let LoadingReplica { id, .. } = **loading;
                     self.replace_damaged_replica(io, child, id, PARENT_LOST);
@@ -181,28 +192,19 @@ impl MultiRaft {
         let is_released = |replica: &&Replica| {
             replica.split.is_log_needed
                 && !self.shared.children.depend_on(replica.group)
-                && !self.has_unfinished_split(replica)
+                && !self.replicas.has_unfinished_split(replica)
         };
         for parent in self.due_replicas().filter(is_released).map(Replica::group).collect::<Vec<_>>() {
             self.replica_mut(parent).into_iter().for_each(|replica| replica.split.is_log_needed = false);
         }
     }
+}
 
-    /// Panics if a restart would leave a child without its state.
-    pub(super) fn check_children(&self) {
-        for (child, parent) in &self.shared.children.parents {
-            if let Some((child, parent)) =
-                self.replica(*child).filter(|it| it.snapshot().is_inherited()).zip(self.replica(*parent))
-            {
-                let has_log =
-                    parent.snapshot().index < child.snapshot().index && !parent.snapshots.is_installing();
-                base::invariant!(
-                    "a child without a snapshot has its parent's log",
-                    has_log,
-                    "{}",
-                    child.group
-                );
-            }
+impl Replicas {
+    /// Makes new backups and exports wait for an attempt at the open split, but not beyond `until`.
+    pub fn prioritize_split(&mut self, open: OpenSplit, until: Time) {
+        if let Some(parent) = self.get_mut(open.parent) {
+            parent.split.urgent_until = until;
         }
     }
 

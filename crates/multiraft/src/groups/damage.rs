@@ -5,9 +5,10 @@
 //! a leader has every committed entry. The local group has no leader elsewhere, so [`LocalRemedy`] decides by
 //! the databases that the group stores.
 
-use super::{MultiRaft, ReplicaState};
+use super::{MultiRaft, ReplicaState, Replicas};
 use base::{Duration, GroupId, ReplicaId, Time};
 use catalog::state::databases::Mode;
+use catalog::view::CatalogView;
 use env::api::Level;
 use env::faults::{Fault, LOCAL_GROUP_DAMAGED, set_aside_warning};
 use env::wire::PeerMessage;
@@ -66,58 +67,21 @@ impl MultiRaft {
             ),
         };
         io.env.log(Level::Error, text);
-        self.record_generation(group, id.generation);
-        self.replicas[group.0 as usize] = ReplicaState::Damaged(id);
+        self.identity.record_generation(group, id.generation);
+        self.replicas[group] = ReplicaState::Damaged(id);
         self.shared.wake(group);
         self.request_lost_replicas(io);
-    }
-
-    /// Whether this node's replica of a group is damaged.
-    pub fn is_damaged(&self, group: GroupId) -> bool {
-        self.damaged_replica(group).is_some()
-    }
-
-    /// This node's replica of a group, if it is damaged.
-    pub(super) fn damaged_replica(&self, group: GroupId) -> Option<ReplicaId> {
-        match self.replicas.get(group.0 as usize)? {
-            ReplicaState::Damaged(id) => Some(*id),
-            _ => None,
-        }
-    }
-
-    /// The damaged replicas of the replicated groups.
-    fn damaged_replicas(&self) -> impl Iterator<Item = (GroupId, ReplicaId)> {
-        let groups = (0..self.replicas.len() as u32).map(GroupId);
-        groups.filter_map(|group| Some((group, self.damaged_replica(group).filter(|id| !id.is_local())?)))
-    }
-
-    /// The faults that report the damaged replicas.
-    pub(crate) fn damage_faults(&self, env: &Env) -> impl Iterator<Item = Fault> {
-        let replicated = self.damaged_replicas().next().map(|(group, _)| Fault::ReplicaDamaged(group));
-        let awaits_operator = self.local_remedy(env) == Some(LocalRemedy::AwaitOperator);
-        replicated.into_iter().chain(awaits_operator.then_some(Fault::LocalGroupDamaged))
-    }
-
-    /// The error for the requests to a group whose only copy is damaged. No leader will ever serve them.
-    pub(crate) fn only_copy_error(&self, env: &Env, group: GroupId) -> Option<RequestError> {
-        let text = if self.damaged_replica(group)?.is_local() {
-            (self.local_remedy(env)? == LocalRemedy::AwaitOperator).then(|| LOCAL_GROUP_DAMAGED.to_string())
-        } else {
-            let is_only_copy = self.catalog()?.placement_of(group)?.all().all(|it| it.node == env.me());
-            is_only_copy.then(|| {
-                format!(
-                    "ERR not executed: the only copy of {group} is damaged. 'sihai status' says what to do"
-                )
-            })
-        };
-        Some(RequestError::Other(format!("-{}\r\n", text?).into()))
     }
 
     /// Asks the leaders whether the damaged replicas that the catalog no longer wants have left their groups.
     /// A replica that has moved to another node gets no successor here, and would keep the log from being
     /// recycled.
     pub(crate) fn check_damaged_memberships(&mut self, env: &mut Env) {
-        for (group, replica) in self.damaged_replicas().filter(|(group, id)| self.is_unwanted(*group, *id)) {
+        for (group, replica) in self
+            .replicas
+            .damaged_replicas()
+            .filter(|(group, id)| self.identity.is_unwanted(&self.replicas, *group, *id))
+        {
             if let Some(leader) = self.leader_of(env, group) {
                 env.send(leader, &PeerMessage::CheckMembership { group, replica });
             }
@@ -126,7 +90,7 @@ impl MultiRaft {
 
     /// Replaces a damaged local group, unless that takes an operator.
     pub(crate) fn tick_damaged_local_group(&mut self, io: &mut Io) {
-        let Some(remedy) = self.local_remedy(io.env) else { return };
+        let Some(remedy) = self.replicas.local_remedy(&self.view, io.env) else { return };
         // An older catalog may lack a database that the group stores.
         if self.set_aside.is_running || !self.is_catalog_confirmed(io) {
             return;
@@ -173,15 +137,64 @@ impl MultiRaft {
 
     fn recreate_local_group(&mut self, env: &mut Env, consequence: &str) {
         let group = self.view.local_group;
-        let Some(id) = self.damaged_replica(group) else { return };
+        let Some(id) = self.replicas.damaged_replica(group) else { return };
         env.log(Level::Warn, format!("this node's damaged local group was recreated: {consequence}"));
         self.destroy_replica(env, group, id);
         self.ensure_local_group(env);
     }
+}
+
+impl Replicas {
+    /// Whether this node's replica of a group is damaged.
+    pub fn is_damaged(&self, group: GroupId) -> bool {
+        self.damaged_replica(group).is_some()
+    }
+
+    /// This node's replica of a group, if it is damaged.
+    pub(super) fn damaged_replica(&self, group: GroupId) -> Option<ReplicaId> {
+        match self.states().get(group.0 as usize)? {
+            ReplicaState::Damaged(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    /// The damaged replicas of the replicated groups.
+    fn damaged_replicas(&self) -> impl Iterator<Item = (GroupId, ReplicaId)> {
+        self.groups()
+            .filter_map(|group| Some((group, self.damaged_replica(group).filter(|id| !id.is_local())?)))
+    }
+
+    /// The faults that report the damaged replicas.
+    pub(crate) fn damage_faults(&self, view: &CatalogView, env: &Env) -> impl Iterator<Item = Fault> {
+        let replicated = self.damaged_replicas().next().map(|(group, _)| Fault::ReplicaDamaged(group));
+        let awaits_operator = self.local_remedy(view, env) == Some(LocalRemedy::AwaitOperator);
+        replicated.into_iter().chain(awaits_operator.then_some(Fault::LocalGroupDamaged))
+    }
+
+    /// The error for the requests to a group whose only copy is damaged. No leader will ever serve them.
+    pub(crate) fn only_copy_error(
+        &self,
+        view: &CatalogView,
+        env: &Env,
+        group: GroupId,
+    ) -> Option<RequestError> {
+        let text = if self.damaged_replica(group)?.is_local() {
+            (self.local_remedy(view, env)? == LocalRemedy::AwaitOperator)
+                .then(|| LOCAL_GROUP_DAMAGED.to_string())
+        } else {
+            let is_only_copy = self.catalog()?.placement_of(group)?.all().all(|it| it.node == env.me());
+            is_only_copy.then(|| {
+                format!(
+                    "ERR not executed: the only copy of {group} is damaged. 'sihai status' says what to do"
+                )
+            })
+        };
+        Some(RequestError::Other(format!("-{}\r\n", text?).into()))
+    }
 
     /// The remedy for the local group according to the present catalog, or `None` if the group isn't damaged.
-    fn local_remedy(&self, env: &Env) -> Option<LocalRemedy> {
-        let is_damaged = self.view.known && self.is_damaged(self.view.local_group);
+    fn local_remedy(&self, view: &CatalogView, env: &Env) -> Option<LocalRemedy> {
+        let is_damaged = view.known && self.is_damaged(view.local_group);
         let catalog = self.catalog().filter(|_| is_damaged)?;
         let has_local = catalog.databases().values().any(|record| record.is_local_to(env.me()));
         let has_available = catalog.databases().values().any(|record| record.mode == Mode::Available);

@@ -5,10 +5,10 @@
 //! Invariant: a replica's generation is never reused on this node, so a new replica can't vote in place of a
 //! replica whose state is gone.
 
-use super::{MultiRaft, ReplicaState};
-use crate::key_changes::KeyChange;
+use super::{MultiRaft, REPLICA_GONE, ReplicaState, Replicas};
 use crate::replica::Replica;
 use crate::replica::participant::TxnState;
+use crate::startup::identity::StoredIdentity;
 use base::codec::Encode;
 use base::{GroupId, ReplicaId};
 use catalog::command::CatalogCommand;
@@ -29,13 +29,11 @@ const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 impl MultiRaft {
     /// Creates the replica that a group's leader has addressed on this node, replacing any older one.
     pub(crate) fn create_replica(&mut self, io: &mut Io, group: GroupId, id: ReplicaId) {
-        let last = self.replicas[group.0 as usize].active_mut();
-        if let Some(last) = last {
+        if let Some(last) = self.replicas.get_mut(group) {
             last.shut_down(&mut self.shared.context(io));
         }
-        let was_here = self.replicas[group.0 as usize].active().is_some();
-        if self.is_damaged(group) || was_here {
-            let generation = self.generations.get(&group).copied().unwrap_or_default();
+        if self.replicas.is_damaged(group) || self.replica(group).is_some() {
+            let generation = self.identity.generations().get(&group).copied().unwrap_or_default();
             self.destroy_replica(io.env, group, ReplicaId { node: io.env.me(), generation });
         }
         io.env.append_to_wal(DiskOp::CreateReplica { group, replica: id });
@@ -46,35 +44,29 @@ impl MultiRaft {
     /// Makes `replica` this node's active replica of its group.
     pub(crate) fn activate_replica(&mut self, env: &mut Env, mut replica: Replica) {
         if replica.is_shard() {
-            self.end_silence(env);
+            self.identity.end_silence(&self.view, env);
         }
         let group = replica.group;
         replica.machine.set_bugs(env.config().bugs);
         replica.txns = TxnState::new(group, env.config().bugs.twophase);
         self.ensure_group(env, group);
-        self.record_generation(group, replica.id().generation);
-        self.replicas[group.0 as usize] = ReplicaState::Active(Box::new(replica));
+        self.identity.record_generation(group, replica.id().generation);
+        self.replicas[group] = ReplicaState::Active(Box::new(replica));
         self.shared.dirty.push(group);
         self.shared.wake(group);
-    }
-
-    /// Records that replicas up to `generation` have existed here. None of them may be created again.
-    pub(super) fn record_generation(&mut self, group: GroupId, generation: u32) {
-        let newest = self.generations.entry(group).or_default();
-        *newest = generation.max(*newest);
     }
 
     /// Destroys replicas that the catalog no longer wants, once their group has removed them. A replica that
     /// has applied both its addition and its removal knows that it is removed. Any other replica asks the
     /// leader.
     pub(crate) fn remove_unwanted_replicas(&mut self, io: &mut Io) {
-        for group in self.due_groups() {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+        for group in self.ticks.due() {
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             let id = replica.id();
             let is_member = replica.raft.membership().contains(id);
             replica.was_member |= is_member;
             let has_left = replica.was_member && !is_member;
-            if !self.is_unwanted(group, id) {
+            if !self.identity.is_unwanted(&self.replicas, group, id) {
                 continue;
             }
             if has_left {
@@ -93,13 +85,12 @@ impl MultiRaft {
             // gone and the node exits.
             return;
         }
-        let unwanted = self.is_unwanted(group, id);
-        if unwanted && self.damaged_replica(group) == Some(id) {
+        let unwanted = self.identity.is_unwanted(&self.replicas, group, id);
+        if unwanted && self.replicas.damaged_replica(group) == Some(id) {
             base::mark!("damaged_replica_removed");
             return self.destroy_replica(io.env, group, id);
         }
-        let index = group.0 as usize;
-        let Some(replica) = self.replicas.get_mut(index).and_then(ReplicaState::active_mut) else { return };
+        let Some(replica) = self.replicas.get_mut(group) else { return };
         if !unwanted
             || replica.id() != id
             || replica.raft.is_leader()
@@ -114,37 +105,19 @@ impl MultiRaft {
         self.destroy_replica(io.env, group, id);
     }
 
-    /// Whether this node leads the group and its committed, non-joint configuration lacks `replica`.
-    pub(crate) fn excludes(&self, group: GroupId, replica: ReplicaId) -> bool {
-        let local = self.replica(group);
-        local.is_some_and(|local| {
-            local.is_serving()
-                && !local.raft.membership().is_joint()
-                && !local.raft.membership().contains(replica)
-        })
-    }
-
-    /// Whether the catalog has granted replica `id` and no longer wants it. A local catalog that predates the
-    /// grant proves nothing.
-    pub(super) fn is_unwanted(&self, group: GroupId, id: ReplicaId) -> bool {
-        let Some(catalog) = self.catalog().filter(|catalog| catalog.has_allocated(id)) else { return false };
-        !self.quarantined.contains(&group)
-            && catalog.placement_of(group).is_some_and(|placement| placement.all().all(|wanted| wanted != id))
-    }
-
     /// Asks the catalog to replace the replicas that it still places here but that this node has lost. Called
     /// periodically until the catalog has replaced them.
     pub(crate) fn request_lost_replicas(&mut self, io: &mut Io) {
-        let granted = self.generations.clone().into_iter();
+        let granted = self.identity.generations().clone().into_iter();
         for (group, generation) in granted.filter(|(_, last)| *last < ReplicaId::LOCAL_GENERATIONS) {
             let replica = ReplicaId { node: io.env.me(), generation };
-            let here = self.replicas.get(group.0 as usize).is_some_and(|state| !state.is_lost());
+            let here = self.replicas.states().get(group.0 as usize).is_some_and(|state| !state.is_lost());
             let wanted = self.catalog().is_none_or(|catalog| {
                 catalog
                     .placement_of(group)
                     .is_some_and(|placement| placement.all().any(|other| other == replica))
             });
-            if !here && wanted && !self.quarantined.contains(&group) {
+            if !here && wanted && !self.identity.is_quarantined(group) {
                 base::mark!("lost_replica_requested");
                 let command = CatalogCommand::ReplaceReplica { group, replica }.to_bytes();
                 self.ensure_group(io.env, GroupId::META);
@@ -155,23 +128,37 @@ impl MultiRaft {
 
     /// Destroys a replica in memory and on disk, and records that its generation must never be reused.
     pub(crate) fn destroy_replica(&mut self, env: &mut Env, group: GroupId, id: ReplicaId) {
-        self.record_generation(group, id.generation);
+        self.identity.record_generation(group, id.generation);
         // The order matters: a power cut may persist only a prefix of a write.
-        self.persist_identity(env);
+        self.identity.persist(&self.view, env);
         env.append_to_wal(DiskOp::DropReplica { group });
-        self.replicas[group.0 as usize] = ReplicaState::Absent;
+        self.replicas[group] = ReplicaState::Absent;
         self.shared.wake(group);
-        self.report_replica_gone();
+        self.shared.observers.report_gap(REPLICA_GONE);
     }
+}
 
-    /// Tells tracking clients and attached Redis replicas that they will miss changes, because a replica is
-    /// gone.
-    pub(super) fn report_replica_gone(&mut self) {
-        if self.shared.is_tracking {
-            // This node won't see the group's later changes.
-            self.shared.key_changes.push(KeyChange::anything());
-        }
-        self.shared.break_stream("this node has removed a replica");
+impl Replicas {
+    /// Whether this node leads the group and its committed, non-joint configuration lacks `replica`.
+    pub(crate) fn excludes(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let local = self.get(group);
+        local.is_some_and(|local| {
+            local.is_serving()
+                && !local.raft.membership().is_joint()
+                && !local.raft.membership().contains(replica)
+        })
+    }
+}
+
+impl StoredIdentity {
+    /// Whether the catalog has granted replica `id` and no longer wants it. A local catalog that predates the
+    /// grant proves nothing.
+    pub(super) fn is_unwanted(&self, replicas: &Replicas, group: GroupId, id: ReplicaId) -> bool {
+        let Some(catalog) = replicas.catalog().filter(|catalog| catalog.has_allocated(id)) else {
+            return false;
+        };
+        !self.is_quarantined(group)
+            && catalog.placement_of(group).is_some_and(|placement| placement.all().all(|wanted| wanted != id))
     }
 }
 

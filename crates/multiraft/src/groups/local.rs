@@ -6,8 +6,10 @@
 //! come after it. Nothing of this group may ever be sent to another node's group of that number. The group's
 //! replicas use generations that the catalog never grants.
 
-use super::{MultiRaft, ReplicaState};
+use super::{MultiRaft, ReplicaState, Replicas};
 use crate::bootstrap::NewGroup;
+use crate::replica::Replica;
+use crate::shared::Shared;
 use base::{DatabaseIndex, GroupId, ReplicaId, Time, UnixMillis};
 use catalog::Catalog;
 use catalog::state::databases::Mode;
@@ -22,18 +24,30 @@ use shard::state_machine::crdt::CrdtEvent;
 use shard::state_machine::fences::DATABASE_GONE;
 use std::borrow::Cow;
 
+/// A handle that changes only the local group's replica. It does nothing while that replica isn't active.
+pub struct LocalGroup<'a> {
+    replica: Option<&'a mut Replica>,
+    shared: &'a mut Shared,
+}
+
 impl MultiRaft {
+    /// The handle of the local group.
+    #[inline]
+    pub fn local_group(&mut self) -> LocalGroup<'_> {
+        LocalGroup { replica: self.replicas.get_mut(self.view.local_group), shared: &mut self.shared }
+    }
+
     /// Creates the local group if it is missing, once the number of shards is known. Data directories of
     /// earlier releases get it at their next start.
     pub(crate) fn ensure_local_group(&mut self, env: &mut Env) {
         let local = self.view.local_group;
         self.ensure_group(env, local);
-        if !matches!(self.replicas[local.0 as usize], ReplicaState::Absent) {
+        if !matches!(self.replicas[local], ReplicaState::Absent) {
             return;
         }
         let Some(hash_key) = self.catalog().map(Catalog::hash_key) else { return };
         base::mark!("local_group_created");
-        let last = self.generations.get(&local).copied().unwrap_or_default();
+        let last = self.identity.generations().get(&local).copied().unwrap_or_default();
         let generation = last.max(ReplicaId::LOCAL_GENERATIONS - 1) + 1;
         let id = ReplicaId { node: env.me(), generation };
         let NewGroup { ops, mut recovered, machine } =
@@ -48,16 +62,16 @@ impl MultiRaft {
     /// sampled.
     pub fn start_local_group(&mut self, env: &mut Env) {
         let now = env.now();
-        let received = self.other_hosts(env).filter(|peer| peer.has_clock_sample()).count();
+        let received = self.replicas.other_hosts(env).filter(|peer| peer.has_clock_sample()).count();
         let is_far_off =
             |peer: &Peer| peer.clock_ahead_ms().is_some_and(|ms| ms.unsigned_abs() > GROSS_SKEW_MS);
-        let others = self.other_hosts(env).count();
-        let wanted = if self.other_hosts(env).any(is_far_off) { others } else { others.div_ceil(2) };
+        let others = self.replicas.other_hosts(env).count();
+        let wanted = if self.replicas.other_hosts(env).any(is_far_off) { others } else { others.div_ceil(2) };
         let Some(replica) = self.replica_mut(self.view.local_group) else { return };
         if replica.raft.in_vote_embargo(now) && received >= wanted {
             replica.raft.set_vote_embargo(now);
             self.shared.dirty.push(self.view.local_group);
-            self.check_clock_skew(env);
+            self.clocks().check_skew(env);
         }
     }
 
@@ -72,7 +86,9 @@ impl MultiRaft {
     pub fn group_at(&self, index: DatabaseIndex, key: &[u8]) -> GroupId {
         self.local_group_at(index).unwrap_or_else(|| self.view.slots.group_of_key(key))
     }
+}
 
+impl Replicas {
     /// The error for an index that has no database usable on this node.
     pub fn missing_database_error(&self, index: DatabaseIndex) -> Cow<'static, str> {
         let gone = Cow::Borrowed(DATABASE_GONE);
@@ -99,46 +115,46 @@ impl MultiRaft {
             ),
         })
     }
+}
 
+impl LocalGroup<'_> {
     /// Proposes an operation to the local group. Nobody awaits its result, and it is never forwarded.
-    pub fn write_local_group(&mut self, io: &mut Io, op: &Op<'_>) {
-        if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
+    pub fn write(&mut self, io: &mut Io, op: &Op<'_>) {
+        if let Some(replica) = &mut self.replica {
             replica.write(&mut self.shared.context(io), Waiter::None, op);
         }
     }
 
     /// Sets the local group's time back to `time`.
-    pub fn rewind_local_group(&mut self, io: &mut Io, time: UnixMillis) {
-        if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
+    pub fn rewind(&mut self, io: &mut Io, time: UnixMillis) {
+        if let Some(replica) = &mut self.replica {
             replica.rewind(&mut self.shared.context(io), time);
         }
     }
 
     /// Stops the local group from expiring or evicting keys before `until`.
-    pub fn pause_local_removals(&mut self, io: &mut Io, until: Time) {
-        if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
+    pub fn pause_removals(&mut self, io: &mut Io, until: Time) {
+        if let Some(replica) = &mut self.replica {
             replica.pause_removals(&mut self.shared.context(io), until);
         }
     }
 
     /// Proposes the operation that makes the ranges visible which anti-entropy has staged.
-    pub fn commit_local_repair(&mut self, io: &mut Io) {
-        if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
+    pub fn commit_repair(&mut self, io: &mut Io) {
+        if let Some(replica) = &mut self.replica {
             replica.commit_repair(&mut self.shared.context(io));
         }
     }
 
     /// Takes what the local group's applied operations have produced for gossip.
     pub fn take_crdt_events(&mut self) -> Vec<CrdtEvent> {
-        let local = self.replica_mut(self.view.local_group);
+        let local = self.replica.as_mut().inspect(|replica| self.shared.wake(replica.group));
         local.map(|replica| replica.machine.take_crdt_events()).unwrap_or_default()
     }
 
     /// Continues the local group's apply of an entry that takes several steps.
-    pub fn resume_local_apply(&mut self, io: &mut Io) {
-        let local =
-            self.replicas.get_mut(self.view.local_group.0 as usize).and_then(ReplicaState::active_mut);
-        if let Some(replica) = local.filter(|replica| replica.is_applying()) {
+    pub fn resume_apply(&mut self, io: &mut Io) {
+        if let Some(replica) = self.replica.as_mut().filter(|replica| replica.is_applying()) {
             replica.resume_apply(&mut self.shared.context(io));
         }
     }

@@ -1,6 +1,6 @@
 //! Invariant checks, and views of the replicas for the simulator's checkers.
 
-use super::MultiRaft;
+use super::{MultiRaft, Replicas};
 use crate::confirmations::lease_time;
 use crate::replica::Replica;
 use base::{Core, GroupId, Index, ReplicaId, Slot, Term};
@@ -46,11 +46,11 @@ pub struct SplitProbe {
     pub serves_through: Option<Slot>,
 }
 
-impl MultiRaft {
+impl Replicas {
     /// Visits every local replica, in group order.
     pub fn probe(&self, env: &Env, visit: &mut dyn FnMut(Probe)) {
         // The local group has no other replicas to compare with.
-        for replica in self.replicas().filter(|other| !other.id().is_local()) {
+        for replica in self.iter().filter(|other| !other.id().is_local()) {
             visit(Probe {
                 group: replica.group,
                 replica: replica.id(),
@@ -67,7 +67,7 @@ impl MultiRaft {
 
     /// Each replicated group's applied index and state digest, for the simulator's checkers.
     pub fn digests(&self) -> Vec<(GroupId, Index, u64)> {
-        self.replicas()
+        self.iter()
             .filter(|replica| !replica.id().is_local() && !matches!(replica.machine.state(), State::Blank))
             .filter_map(|replica| {
                 Some((replica.group, replica.machine.applied(), replica.machine.try_digest().ok()?))
@@ -77,15 +77,17 @@ impl MultiRaft {
 
     /// Checks every key of every replica.
     pub fn check_keys(&self) {
-        self.replicas().for_each(Replica::check_keys);
+        self.iter().for_each(Replica::check_keys);
     }
+}
 
+impl MultiRaft {
     /// Checks the invariants of all replicas.
     pub fn check(&self, env: &Env) {
-        self.check_timers(env);
-        self.check_children();
-        self.check_memory();
-        for replica in self.replicas() {
+        self.timers.check(&self.replicas, &self.shared.dirty, env);
+        self.shared.children.check(&self.replicas);
+        self.shared.memory.check_counts(&self.replicas, &self.shared.dirty);
+        for replica in self.replicas.iter() {
             replica.raft.check();
             replica.check();
         }

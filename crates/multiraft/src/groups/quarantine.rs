@@ -5,7 +5,7 @@
 //! replica of its group is created on this node. A shard's replica is unloaded, so that nothing reads it. The
 //! catalog stays readable, since the node couldn't forward commands without it.
 
-use super::{MultiRaft, ReplicaState};
+use super::{MultiRaft, REPLICA_GONE, ReplicaState};
 use base::{GroupId, ReplicaId};
 use env::api::Level;
 use env::{Env, Io};
@@ -14,36 +14,33 @@ impl MultiRaft {
     /// Quarantines the replicas that have found a contradiction since the last tick.
     pub(crate) fn tick_quarantine(&mut self, io: &mut Io) {
         let found = self.due_replicas().filter(|replica| replica.raft.is_contradicted());
-        let found: Vec<GroupId> =
-            found.map(|replica| replica.group).filter(|group| !self.quarantined.contains(group)).collect();
-        for group in &found {
-            self.quarantined.insert(*group);
-            self.shared.wake(*group);
-            let state = &mut self.replicas[group.0 as usize];
-            if let Some(replica) = state.active_mut().filter(|_| !group.is_meta()) {
+        let found: Vec<GroupId> = found
+            .map(|replica| replica.group)
+            .filter(|group| !self.identity.is_quarantined(*group))
+            .collect();
+        for &group in &found {
+            self.identity.set_quarantined(group, true);
+            self.shared.wake(group);
+            if let Some(replica) = self.replicas.get_mut(group).filter(|_| !group.is_meta()) {
                 replica.shut_down(&mut self.shared.context(io));
-                *state = ReplicaState::Absent;
-                self.report_replica_gone();
+                self.replicas[group] = ReplicaState::Absent;
+                self.shared.observers.report_gap(REPLICA_GONE);
             }
         }
         if !found.is_empty() {
-            self.persist_identity(io.env);
+            self.identity.persist(&self.view, io.env);
         }
-    }
-
-    /// Whether this node's replica of a group is in quarantine.
-    pub fn is_quarantined(&self, group: GroupId) -> bool {
-        self.quarantined.contains(&group)
     }
 
     /// This node's replica of a group if it can be rebuilt from another node now, or else the reason why not.
     pub fn check_rebuild(&self, env: &Env, group: GroupId) -> Result<ReplicaId, String> {
         let (me, placement) = (env.me(), self.catalog().and_then(|catalog| catalog.placement_of(group)));
-        let generation = self.generations.get(&group).copied();
-        let is_here = self.quarantined.contains(&group) || self.replica(group).is_some();
+        let generation = self.identity.generations().get(&group).copied();
+        let is_here = self.identity.is_quarantined(group) || self.replica(group).is_some();
         let replica = generation.filter(|_| is_here).map(|generation| ReplicaId { node: me, generation });
         let replica = replica.ok_or(format!("node {me} has no replica of {group}"))?;
-        if !self.quarantined.contains(&group) && placement.is_none_or(|it| it.on_node(me) != Some(replica)) {
+        if !self.identity.is_quarantined(group) && placement.is_none_or(|it| it.on_node(me) != Some(replica))
+        {
             return Err(format!("the replica of {group} on node {me} is being replaced already"));
         }
         match self.leader_of(env, group) {
@@ -68,7 +65,7 @@ impl MultiRaft {
             Level::Warn,
             format!("this node's replica of {group} is rebuilt on request; its files are in {path}"),
         );
-        if self.quarantined.remove(&group) {
+        if self.identity.set_quarantined(group, false) {
             self.destroy_replica(env, group, replica);
         }
         Ok(replica)

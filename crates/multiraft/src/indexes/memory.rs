@@ -1,6 +1,6 @@
 //! The memory that a node's search indexes may take under its memory cap. All its replicas share that room.
 
-use crate::shared::Shared;
+use crate::memory::Memory;
 use base::{Duration, GroupId, Time};
 use env::{Env, ResidentGrowth};
 use search::replica::Room;
@@ -61,7 +61,7 @@ impl Rationing {
     }
 }
 
-impl Shared {
+impl Memory {
     /// Whether memory is so short that indexes must not grow, and no more values may be loaded for them.
     pub(crate) fn lacks_index_memory(&self, env: &Env) -> bool {
         self.index_room(env).is_some_and(|room| room.entries_bytes < 0)
@@ -74,7 +74,7 @@ impl Shared {
         if machine.indexes().is_empty() || env.config().memory_cap_bytes.is_none() {
             return;
         }
-        self.memory.recount(group, machine.data_bytes());
+        self.recount(group, machine.data_bytes());
         if let Some(((indexes, keyspace), room)) = machine.indexes_mut().zip(self.index_room(env)) {
             indexes.limit_growth(keyspace, room);
         }
@@ -87,7 +87,7 @@ impl Shared {
         let limit = self.memory_limit(env).map_or(u64::MAX, |limit| limit + limit / INDEX_MARGIN);
         let room = limit.min(config.data_and_work_bytes()?) as i64 - self.capped_bytes(env) as i64;
         let resident_room =
-            config.resident_bytes_max(ResidentGrowth::Exempt)? as i64 - self.memory.resident_bytes() as i64;
+            config.resident_bytes_max(ResidentGrowth::Exempt)? as i64 - self.resident_bytes() as i64;
         Some(Room {
             entries_bytes: room.min(resident_room),
             documents_bytes: room + (config.share_bytes()? / LISTED_PER_SHARE) as i64,

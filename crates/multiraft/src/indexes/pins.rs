@@ -4,6 +4,7 @@
 //! leadership since. A fork never changes, so any node that has the fork may answer. The leader is asked
 //! first, and then all other nodes.
 
+use super::{Indexer, Indexes};
 use crate::groups::MultiRaft;
 use base::codec::{Decode, Encode};
 use base::{Duration, GroupId, NodeId, Time};
@@ -49,15 +50,19 @@ impl MultiRaft {
         let asked =
             Asked { question, waiter, sent_at: io.env.now(), awaited: [leader].into(), refusal: None };
         self.indexing.pins.asked.insert(id, asked);
-        self.send_pin_question(io, id);
+        self.indexer().send_pin_question(io, id);
     }
+}
 
+impl Indexes<'_> {
     /// Whether a search may still need a fork that this node has pinned.
     pub fn has_awaited_pins(&self, env: &Env) -> bool {
         !self.indexing.pins.running.is_empty()
-            || self.replicas().any(|replica| replica.machine.indexes().has_recent_pins(env.now()))
+            || self.replicas.iter().any(|replica| replica.machine.indexes().has_recent_pins(env.now()))
     }
+}
 
+impl Indexer<'_> {
     /// Repeats the unanswered questions, and gives up on nodes that are gone.
     pub(crate) fn tick_pin_questions(&mut self, io: &mut Io) {
         let due = self.indexing.pins.asked.iter().filter(|(_, it)| io.env.now() >= it.sent_at + RESEND_AFTER);
@@ -71,7 +76,7 @@ impl MultiRaft {
         if self.indexing.pins.running.contains(&(from, id)) {
             return;
         }
-        let answer = match (self.replica_mut(group), Question::from_bytes(question)) {
+        let answer = match (self.replicas.wake(self.shared, group), Question::from_bytes(question)) {
             (Some(replica), Ok(question)) => replica.machine.answer_search(question, replica.machine.time()),
             _ => Ok(Answer::Retry),
         };

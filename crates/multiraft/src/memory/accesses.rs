@@ -2,8 +2,9 @@
 //! Reads of available databases are reported to all nodes, because every node serves these databases, and an
 //! eviction on one node deletes the key everywhere.
 
+use super::Memory;
 use crate::follower_reads::Follower;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::is_shard;
 use crate::shared::Shared;
 use base::GroupId;
@@ -40,7 +41,7 @@ impl MultiRaft {
             .all_limits()
             .flat_map(|it| memory.victims_of(it))
             .any(|it| matches!(it.policy.strategy, Some(Lru | Lfu)));
-        self.shared.access_reports =
+        self.shared.memory.access_reports =
             AccessReports { are_needed: evicts_by_usage, reads_before: follower_reads(env) };
         let is_wanted = evicts_by_usage && self.view.gossip_members.len() > 1;
         let local =
@@ -52,17 +53,19 @@ impl MultiRaft {
             env.send_to_all(&PeerMessage::Accesses(accesses));
         }
     }
+}
 
+impl Replicas {
     /// Records a peer's reads.
     pub fn handle_accesses(&mut self, env: &Env, group: GroupId, accesses: &[Access]) {
-        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+        let replica = self.get_mut(group);
         if let Some(keyspace) = replica.and_then(|it| it.machine.keyspace_mut()) {
             accesses.iter().for_each(|access| keyspace.merge_access(access, env.wall()));
         }
     }
 }
 
-impl Shared {
+impl Memory {
     /// Whether a follower could report all accesses of `read` that eviction depends on.
     #[inline]
     pub(crate) fn can_report_accesses(&self, read: &Invocation<'_>) -> bool {
@@ -81,7 +84,7 @@ impl Follower<'_> {
         keyspace.take_lookups();
         keyspace.set_clock(env.wall());
         keyspace.set_lfu(shared.memory.limits.lfu);
-        let AccessReports { are_needed, reads_before } = shared.access_reports;
+        let AccessReports { are_needed, reads_before } = shared.memory.access_reports;
         if are_needed || follower_reads(env) < reads_before + REPORTED_READS_MAX {
             keyspace.record_accesses(Some(|_| true));
         }
@@ -90,7 +93,7 @@ impl Follower<'_> {
     #[inline]
     pub(crate) fn end_reads(&mut self, env: &mut Env, shared: &mut Shared) {
         self.machine.keyspace_mut().into_iter().for_each(|keyspace| keyspace.record_accesses(None));
-        shared.collect_events(env, self.machine);
+        shared.observers.collect_events(env, self.machine);
         self.make_room_for_accesses(env, shared);
     }
 
@@ -98,7 +101,7 @@ impl Follower<'_> {
     /// lost.
     #[inline]
     pub(crate) fn make_room_for_accesses(&mut self, env: &mut Env, shared: &Shared) {
-        if shared.access_reports.are_needed
+        if shared.memory.access_reports.are_needed
             && self.machine.keyspace().is_some_and(|it| it.access_count() >= ACCESSES_MAX / 2)
         {
             self.report_accesses(env);

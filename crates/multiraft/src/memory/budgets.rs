@@ -4,7 +4,8 @@
 //! below the node's, so that they are refused or evicted before any replicated data is.
 
 use super::Memory;
-use crate::groups::MultiRaft;
+use crate::groups::Replicas;
+use crate::memory::eviction::Evictor;
 use crate::per_group::Totals;
 use crate::replica::Replica;
 use crate::replica::admission::{gap_bytes, growing_databases, growth_of};
@@ -204,9 +205,39 @@ impl Memory {
             Limit::Node => true,
         }
     }
+
+    /// Takes the budgets from the catalog.
+    pub(crate) fn refresh_budgets(&mut self, replicas: &Replicas, env: &Env) {
+        let Some(catalog) = replicas.catalog() else { return };
+        let (mut databases, engines) = (BTreeMap::new(), catalog.engines_with(env.me()) as u64);
+        for (index, record) in catalog.databases() {
+            let (options, is_local) = (&record.options, record.is_local_to(env.me()));
+            if is_local || options.maxmemory > 0 || options.policy.is_some() {
+                let name = record.name.as_ref().map_or(String::new(), |name| format!(" ('{name}')"));
+                // Each engine has a whole local or available database.
+                let shares = if is_consistent(record.id) { engines } else { 1 };
+                let (bytes, title) = (options.maxmemory.div_ceil(shares), format!("{}{name}", index.0));
+                databases.insert(
+                    record.id,
+                    Budget { bytes, policy: options.policy, is_local, title, ..Budget::default() },
+                );
+            }
+        }
+        let cache_bytes = env.config().value_cache.map_or(0, |cache| cache.bytes);
+        let node_bytes =
+            self.memory_limit(env).map(|it| it.saturating_sub(cache_bytes)).unwrap_or(self.limits.bytes);
+        let local_bytes =
+            if databases.values().any(|it| it.is_local) { node_bytes / 100 * LOCAL_PERCENT } else { 0 };
+        let has_own = databases.values().any(|budget| budget.bytes > 0);
+        self.budgets = Budgets { databases, local_bytes, has_limits: has_own || local_bytes > 0 };
+        self.quotas.record_change();
+        if self.budgets.has_limits {
+            replicas.groups().for_each(|group| self.uncounted.insert(group));
+        }
+    }
 }
 
-impl MultiRaft {
+impl Evictor<'_> {
     /// Rejects a write that can't fit into its database's limits, before the write makes other databases
     /// evict. Returns whether the write was rejected.
     #[inline]
@@ -225,45 +256,12 @@ impl MultiRaft {
 
     fn check_size(&mut self, group: GroupId, op: &Op<'_>) -> Result<(), RequestError> {
         let Some(bytes) = growth_of(op) else { return Ok(()) };
-        let bytes = bytes + self.replica_mut(group).map_or(0, |replica| gap_bytes(&mut replica.machine, op));
+        let bytes = bytes
+            + self.replicas.wake(self.shared, group).map_or(0, |replica| gap_bytes(&mut replica.machine, op));
         let mut databases = if bytes < LARGE_WRITE_BYTES { BTreeSet::new() } else { growing_databases(op) };
         match databases.pop_first() {
             Some(database) if databases.is_empty() => self.shared.memory.check_fit(database, bytes),
             _ => Ok(()),
-        }
-    }
-
-    /// Takes the budgets from the catalog.
-    pub(crate) fn refresh_budgets(&mut self, env: &Env) {
-        let Some(catalog) = self.catalog() else { return };
-        let (mut databases, engines) = (BTreeMap::new(), catalog.engines_with(env.me()) as u64);
-        for (index, record) in catalog.databases() {
-            let (options, is_local) = (&record.options, record.is_local_to(env.me()));
-            if is_local || options.maxmemory > 0 || options.policy.is_some() {
-                let name = record.name.as_ref().map_or(String::new(), |name| format!(" ('{name}')"));
-                // Each engine has a whole local or available database.
-                let shares = if is_consistent(record.id) { engines } else { 1 };
-                let (bytes, title) = (options.maxmemory.div_ceil(shares), format!("{}{name}", index.0));
-                databases.insert(
-                    record.id,
-                    Budget { bytes, policy: options.policy, is_local, title, ..Budget::default() },
-                );
-            }
-        }
-        let cache_bytes = env.config().value_cache.map_or(0, |cache| cache.bytes);
-        let node_bytes = self
-            .shared
-            .memory_limit(env)
-            .map(|it| it.saturating_sub(cache_bytes))
-            .unwrap_or(self.shared.memory.limits.bytes);
-        let local_bytes =
-            if databases.values().any(|it| it.is_local) { node_bytes / 100 * LOCAL_PERCENT } else { 0 };
-        let has_own = databases.values().any(|budget| budget.bytes > 0);
-        let memory = &mut self.shared.memory;
-        memory.budgets = Budgets { databases, local_bytes, has_limits: has_own || local_bytes > 0 };
-        memory.quotas.record_change();
-        if memory.budgets.has_limits {
-            (0..self.replicas.len() as u32).for_each(|group| memory.uncounted.insert(GroupId(group)));
         }
     }
 }

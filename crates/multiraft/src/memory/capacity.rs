@@ -5,8 +5,8 @@
 //! here evicts, and `maxmemory` is enforced separately.
 
 use super::quotas::CAPPED_PERCENT;
-use super::{Memory, OVERSHOOT_BYTES_MAX};
-use crate::groups::{MultiRaft, ReplicaState};
+use super::{Memory, MemoryView, OVERSHOOT_BYTES_MAX};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::membership::majority;
 use crate::shared::{Context, Shared};
 use base::meter::Allowance;
@@ -56,48 +56,58 @@ fn is_first_after_pause(refused_at: &mut Option<Time>, now: Time) -> bool {
     refused_at.replace(now).is_none_or(|at| now.since(at) > REFUSAL_PAUSE)
 }
 
-impl MultiRaft {
-    /// The memory limit that follows from the process's cap, unless `maxmemory` replaces it.
-    pub fn memory_limit(&self, env: &Env) -> Option<u64> {
-        self.shared.memory_limit(env)
-    }
-
-    /// A member's capacity, as far as this node knows it.
-    pub fn health_of(&self, env: &Env, node: NodeId) -> Health {
-        self.shared.health_of(env, node)
-    }
-
+impl MemoryView<'_> {
     /// The bytes of data that this node may hold. Without a limit, this is the usual share of the machine's
     /// memory.
     pub(crate) fn capacity_bytes(&self, env: &Env) -> u64 {
-        let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
-        let maxmemory = Some(self.shared.memory.limits.bytes).filter(|bytes| *bytes > 0);
-        match (self.cache_usage(env), self.memory_limit(env), maxmemory) {
+        let engines = self.replicas.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
+        let maxmemory = Some(self.memory.limits.bytes).filter(|bytes| *bytes > 0);
+        match (self.cache_usage(env), self.memory.memory_limit(env), maxmemory) {
             (_, None, Some(bytes)) | (None, Some(bytes), _) => bytes,
-            (Some(cache), ..) => self.capacity_with_cache(env, cache).min(maxmemory.unwrap_or(u64::MAX)),
-            (None, None, None) => self.machine_share_bytes(env).unwrap_or(u64::MAX / engines),
+            (Some(cache), ..) => {
+                self.memory.capacity_with_cache(env, cache).min(maxmemory.unwrap_or(u64::MAX))
+            }
+            (None, None, None) => self.replicas.machine_share_bytes(env).unwrap_or(u64::MAX / engines),
         }
     }
 
+    /// The bytes that count as data under a memory cap, and their limit. The limit of a cache is lower while
+    /// its memory is fragmented.
+    pub fn data_share(&self, env: &Env) -> (u64, u64) {
+        let limit = self.memory.memory_limit(env).unwrap_or(self.memory.limits.bytes);
+        (self.memory.capped_bytes(env), self.lowered_cache_bytes(env, limit).unwrap_or(limit))
+    }
+
+    /// The bytes that a transaction copies of a key's value: 0 for a missing or cold value, and `None` if
+    /// this node has no replica of the key's shard.
+    pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
+        let keyspace = self.replicas.get(self.view.group_of(database, key))?.machine.keyspace()?;
+        Some(keyspace.copied_bytes(database, key).unwrap_or(0))
+    }
+}
+
+impl Replicas {
     /// This engine's usual share of the machine's memory, if that is known.
     pub(crate) fn machine_share_bytes(&self, env: &Env) -> Option<u64> {
         let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
         Some(env.system_stats().memory_total_bytes / 100 * env::DATA_PERCENT / engines)
             .filter(|bytes| *bytes > 0)
     }
+}
 
+impl MultiRaft {
     /// Logs when the memory limit is reached, and tries to regain disk space while space is short.
     pub(crate) fn tick_capacity(&mut self, env: &mut Env) {
         self.count_leading_nodes(env);
         let capacity = &mut self.capacity;
         env.set_has_constrained_peer(
-            env.peers().keys().any(|node| self.shared.health_of(env, *node).is_constrained()),
+            env.peers().keys().any(|node| self.shared.memory.health_of(env, *node).is_constrained()),
         );
-        let health = Health { disk_full: false, ..self.shared.health_of(env, env.me()) };
-        let full_at = &mut capacity.full_at[usize::from(self.shared.is_full_of_data(env))];
+        let health = Health { disk_full: false, ..self.shared.memory.health_of(env, env.me()) };
+        let full_at = &mut capacity.full_at[usize::from(self.shared.memory.is_full_of_data(env))];
         if health.memory_full() && is_first_after_pause(full_at, env.now()) {
             health.warnings(env.me()).for_each(|warning| env.log(Level::Error, warning));
-            env.log(Level::Info, self.shared.cause_of_full_memory(env));
+            env.log(Level::Info, self.shared.memory.cause_of_full_memory(env));
         }
         let memory = &self.shared.memory;
         let refusal = match memory.refuses_writes(env.me()) {
@@ -119,20 +129,24 @@ impl MultiRaft {
         }
         if env.now() >= capacity.next_compaction {
             capacity.next_compaction = env.now() + COMPACTION_INTERVAL;
-            self.replicas
-                .iter_mut()
-                .filter_map(ReplicaState::active_mut)
-                .for_each(|replica| replica.snapshots.request());
+            self.replicas.iter_mut().for_each(|replica| replica.snapshots.request());
         }
+    }
+
+    /// Tracks the inherited data: data that a `maxmemory` above the cap's limit has let in before an upgrade.
+    /// The limit starts at the size of this data and only falls with the data, so that an upgrade evicts
+    /// nothing. A starting node must call this at every tick and when it has loaded, because a whole start
+    /// may fit between two heartbeats.
+    pub fn track_inherited_data(&mut self, env: &Env) {
+        self.accounting().count();
+        let is_settled = self.shared.is_loaded && env.supports(Feature::Grants);
+        let (bytes, memory) = (self.shared.memory.capped_bytes(env), &mut self.shared.memory);
+        memory.is_upgraded |= env.cluster_version() > 0 && !env.supports(Feature::Grants);
+        memory.inherited_bytes = if is_settled { memory.inherited_bytes.min(bytes) } else { bytes };
     }
 }
 
-impl MultiRaft {
-    /// The memory that one request may use on this node, if its memory is capped.
-    pub fn allowance(&self, env: &Env) -> Option<Allowance> {
-        self.shared.allowance(env)
-    }
-
+impl Memory {
     /// Fails if the results that several shards have computed for one read, `work_bytes` in total, exceed the
     /// allowance of a request on this node.
     #[inline]
@@ -147,56 +161,29 @@ impl MultiRaft {
     /// The smallest allowance of this node and the connected nodes. A write may have to pass through any of
     /// them.
     pub fn least_allowance(&self, env: &Env) -> Option<Allowance> {
-        self.shared.least_allowance(env, 0, |_| true)
-    }
-
-    /// The bytes that count as data under a memory cap, and their limit. The limit of a cache is lower while
-    /// its memory is fragmented.
-    pub fn data_share(&self, env: &Env) -> (u64, u64) {
-        let limit = self.memory_limit(env).unwrap_or(self.shared.memory.limits.bytes);
-        (self.shared.capped_bytes(env), self.lowered_cache_bytes(env, limit).unwrap_or(limit))
+        self.least_allowance_of(env, 0, |_| true)
     }
 
     /// Sets the bytes that the layers above keep between requests. They count as data under a memory cap.
     pub fn set_retained_bytes(&mut self, bytes: u64) {
-        self.shared.memory.retained_bytes = bytes;
-    }
-
-    /// Tracks the inherited data: data that a `maxmemory` above the cap's limit has let in before an upgrade.
-    /// The limit starts at the size of this data and only falls with the data, so that an upgrade evicts
-    /// nothing. A starting node must call this at every tick and when it has loaded, because a whole start
-    /// may fit between two heartbeats.
-    pub fn track_inherited_data(&mut self, env: &Env) {
-        self.count_memory();
-        let is_settled = self.shared.is_loaded && env.supports(Feature::Grants);
-        let (bytes, memory) = (self.shared.capped_bytes(env), &mut self.shared.memory);
-        memory.is_upgraded |= env.cluster_version() > 0 && !env.supports(Feature::Grants);
-        memory.inherited_bytes = if is_settled { memory.inherited_bytes.min(bytes) } else { bytes };
+        self.retained_bytes = bytes;
     }
 
     /// The bytes that transactions can copy beside this engine's data, if its memory is capped.
     pub fn copy_room_bytes(&self, env: &Env) -> Option<u64> {
-        env.config().copy_room_bytes(self.shared.capped_bytes(env))
+        env.config().copy_room_bytes(self.capped_bytes(env))
     }
 
-    /// The bytes that a transaction copies of a key's value: 0 for a missing or cold value, and `None` if
-    /// this node has no replica of the key's shard.
-    pub fn copied_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
-        let keyspace = self.replica(self.view.group_of(database, key))?.machine.keyspace()?;
-        Some(keyspace.copied_bytes(database, key).unwrap_or(0))
-    }
-}
-
-impl Shared {
+    /// The memory that one request may use on this node, if its memory is capped.
     #[inline]
-    pub(crate) fn allowance(&self, env: &Env) -> Option<Allowance> {
+    pub fn allowance(&self, env: &Env) -> Option<Allowance> {
         self.allowance_beside(env, 0)
     }
 
     /// The allowance that is left if `more_bytes` of data are added.
     #[inline]
     fn allowance_beside(&self, env: &Env, more_bytes: u64) -> Option<Allowance> {
-        let (config, resident) = (env.config(), &self.memory.resident);
+        let (config, resident) = (env.config(), &self.resident);
         let allowance =
             config.allowance(|| self.capped_bytes(env) + resident.unexplained_bytes() + more_bytes)?;
         let spare_bytes = config.spare_growth_bytes(resident.bytes + more_bytes)?;
@@ -205,7 +192,7 @@ impl Shared {
 
     /// The smallest allowance of this node, after `more_bytes` of further data, and of the connected peers
     /// that `is_concerned` accepts.
-    pub(super) fn least_allowance(
+    pub(super) fn least_allowance_of(
         &self,
         env: &Env,
         more_bytes: u64,
@@ -217,31 +204,17 @@ impl Shared {
         all.reduce(|one, other| one.zip(other, usize::min))
     }
 
-    /// The inputs of a read that this node executes at the shard's `time`.
-    #[inline]
-    pub(crate) fn read_input(&self, env: &mut Env, time: UnixMillis) -> ReadInput {
-        let seed = env.rng().next_u64();
-        self.seeded_read_input(env, time, seed)
-    }
-
-    /// Like `read_input`, with a given seed.
-    #[inline]
-    pub(crate) fn seeded_read_input(&self, env: &Env, time: UnixMillis, seed: u64) -> ReadInput {
-        let allowance = self.fit_to_resident(env, self.allowance(env));
-        ReadInput { time, seed, allowance, shards: self.turns.groups.max(1) }
-    }
-
     /// The bytes of data that this node may hold under its process's memory cap. `None` without a cap, or if
     /// a `maxmemory` that fits under the cap replaces this limit. A higher `maxmemory` raises the limit as
     /// far as possible.
-    pub(crate) fn memory_limit(&self, env: &Env) -> Option<u64> {
-        let (config, maxmemory) = (env.config(), self.memory.limits.bytes);
+    pub fn memory_limit(&self, env: &Env) -> Option<u64> {
+        let (config, maxmemory) = (env.config(), self.limits.bytes);
         if maxmemory == 0 || maxmemory >= config.memory_cap_bytes? {
             return config.data_bytes_max();
         }
         // Eviction begins below the limit, and must not begin below the inherited data.
-        let percent = if self.memory.limits.policy.strategy.is_some() { CAPPED_PERCENT } else { 100 };
-        let Memory { inherited_bytes, is_upgraded, .. } = self.memory;
+        let percent = if self.limits.policy.strategy.is_some() { CAPPED_PERCENT } else { 100 };
+        let Self { inherited_bytes, is_upgraded, .. } = *self;
         let margin = if is_upgraded { inherited_bytes / UPGRADE_MARGIN_SHARE } else { 0 };
         let limit = config.raised_data_bytes_max()?.max((inherited_bytes + margin).div_ceil(percent) * 100);
         (maxmemory > limit && env.supports(Feature::Grants)).then_some(limit)
@@ -250,7 +223,7 @@ impl Shared {
     /// The bytes of data that this node can still take, if its memory is capped.
     fn free_bytes(&self, env: &Env) -> Option<u64> {
         let beside_resident =
-            env.config().resident_bytes_max(ResidentGrowth::Data)?.saturating_sub(self.memory.resident.bytes);
+            env.config().resident_bytes_max(ResidentGrowth::Data)?.saturating_sub(self.resident.bytes);
         let below_limit = self.memory_limit(env).map(|limit| limit.saturating_sub(self.capped_bytes(env)));
         Some(beside_resident.min(below_limit.unwrap_or(u64::MAX)))
     }
@@ -273,13 +246,13 @@ impl Shared {
             "this node's data takes {} MiB of its {} MiB of resident memory. The rest belongs to clients, to requests \
              in progress, to a snapshot that is being loaded or written, or to partly used pages, which the node compacts",
             mib(data_bytes),
-            mib(self.memory.resident.bytes)
+            mib(self.resident.bytes)
         )
     }
 
     /// The health of this node or a peer. A peer without a link counts as healthy: a dead node must not block
     /// writes.
-    pub(crate) fn health_of(&self, env: &Env, node: NodeId) -> Health {
+    pub fn health_of(&self, env: &Env, node: NodeId) -> Health {
         if node == env.me() {
             return Health { disk_full: env.disk().lacks_space(), memory_free: self.free_bytes(env) };
         }
@@ -295,9 +268,7 @@ impl Shared {
     pub(crate) fn must_check_capacity(&self, env: &Env) -> bool {
         env.disk().lacks_space() || env.config().memory_cap_bytes.is_some() || env.has_constrained_peer()
     }
-}
 
-impl Memory {
     /// The error for a write that `node` has no room for under its memory cap.
     pub(crate) fn limit_error(&self, node: NodeId) -> RequestError {
         let advice = match self.is_cache() {
@@ -311,6 +282,22 @@ impl Memory {
     }
 }
 
+impl Shared {
+    /// The inputs of a read that this node executes at the shard's `time`.
+    #[inline]
+    pub(crate) fn read_input(&self, env: &mut Env, time: UnixMillis) -> ReadInput {
+        let seed = env.rng().next_u64();
+        self.seeded_read_input(env, time, seed)
+    }
+
+    /// Like `read_input`, with a given seed.
+    #[inline]
+    pub(crate) fn seeded_read_input(&self, env: &Env, time: UnixMillis, seed: u64) -> ReadInput {
+        let allowance = self.memory.fit_to_resident(env, self.memory.allowance(env));
+        ReadInput { time, seed, allowance, shards: self.memory.turns.groups.max(1) }
+    }
+}
+
 /// Rejects an operation that adds about `bytes` of data if the nodes that would store it have no
 /// capacity.
 pub(crate) fn check_capacity(raft: &Raft, cx: &Context, op: &Op<'_>, bytes: u64) -> Result<(), RequestError> {
@@ -320,9 +307,10 @@ pub(crate) fn check_capacity(raft: &Raft, cx: &Context, op: &Op<'_>, bytes: u64)
     let membership = raft.membership();
     let voters = || membership.voters.iter().map(|voter| voter.node);
     let can_store = |node: &NodeId| {
-        *node == cx.env.me() || (cx.env.is_connected(*node) && !cx.shared.health_of(cx.env, *node).disk_full)
+        *node == cx.env.me()
+            || (cx.env.is_connected(*node) && !cx.shared.memory.health_of(cx.env, *node).disk_full)
     };
-    if voters().any(|node| cx.shared.health_of(cx.env, node).disk_full)
+    if voters().any(|node| cx.shared.memory.health_of(cx.env, node).disk_full)
         && voters().filter(can_store).count() < majority(raft) as usize
     {
         return Err(RequestError::MajorityDisksFull);
@@ -331,7 +319,7 @@ pub(crate) fn check_capacity(raft: &Raft, cx: &Context, op: &Op<'_>, bytes: u64)
     let is_on_all_nodes = op.commands().iter().any(|command| is_available(command.database));
     let holds = |node: &NodeId| is_on_all_nodes || membership.on_node(*node).is_some();
     let lacks_memory = |node: &NodeId| {
-        let health = cx.shared.health_of(cx.env, *node);
+        let health = cx.shared.memory.health_of(cx.env, *node);
         // With a value cache, it is known only afterwards whether a write adds fixed data, unless the
         // write is too large to become cold.
         let growth = match cx.shared.values.cached_nodes.contains_key(node) {

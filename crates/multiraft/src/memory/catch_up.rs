@@ -5,8 +5,9 @@
 //! down. When that node returns, it compares its replicas with the sizes that their leaders report. A paused
 //! replica keeps its log and its vote, and takes no entries. The replica goes on once the shard fits again.
 
+use super::Memory;
 use super::usage::by_leaders;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use crate::shared::Context;
 use base::meter::Allowance;
@@ -60,15 +61,15 @@ impl CatchUp {
     }
 }
 
-impl MultiRaft {
+impl Memory {
     /// The memory that a repair of the available databases may take beside this node's data, under a memory
     /// cap. The growth is for the repair's merge, and the work is for its fetched ranges. `staged_bytes` of
     /// these ranges are resident already.
     pub fn repair_allowance(&self, env: &Env, staged_bytes: u64) -> Option<Allowance> {
-        let (config, memory) = (env.config(), &self.shared.memory);
+        let config = env.config();
         let margin = config.share_bytes()? / 2;
-        let room = (memory.catch_up.limit_bytes(env)? + margin).saturating_sub(self.shared.capped_bytes(env));
-        let below = |bytes_max: u64| (bytes_max + staged_bytes).saturating_sub(memory.resident.bytes);
+        let room = (self.catch_up.limit_bytes(env)? + margin).saturating_sub(self.capped_bytes(env));
+        let below = |bytes_max: u64| (bytes_max + staged_bytes).saturating_sub(self.resident.bytes);
         // While a merge runs, its growth takes up to half as much resident memory again.
         let growth = below(config.resident_bytes_max(ResidentGrowth::Exempt)?) / 3 * 2;
         // Fetched ranges must never make this node count as full, which would stop the writes on all nodes.
@@ -79,22 +80,23 @@ impl MultiRaft {
     /// Records how much a repair of the available databases has fetched, and whether it has paused for lack
     /// of room.
     pub fn report_repair(&mut self, staged_bytes: u64, is_paused: bool) {
-        let catch_up = &mut self.shared.memory.catch_up;
-        (catch_up.staged_bytes, catch_up.is_merge_paused) = (staged_bytes, is_paused);
+        (self.catch_up.staged_bytes, self.catch_up.is_merge_paused) = (staged_bytes, is_paused);
     }
+}
 
+impl MultiRaft {
     /// Pauses and resumes this node's followers. Runs at every heartbeat.
     pub fn tick_catch_up(&mut self, env: &mut Env) {
         let Some(share) = env.config().share_bytes() else { return };
-        let leaders = by_leaders(self.usage_reports.of_peers(env.me()), self.view.local_group);
+        let leaders = by_leaders(self.shared.memory.reports.of_peers(env.me()), self.view.local_group);
         let sizes = |replica: &Replica| {
             let (_, usage) = leaders.get(&replica.group).filter(|_| !replica.raft.is_leader())?;
             usage.leads_in.map(|_| (replica.machine.data_bytes(), usage.total.bytes))
         };
-        let gap: u64 = self.replicas().filter_map(sizes).map(|(own, led)| own.abs_diff(led)).sum();
+        let gap: u64 = self.replicas.iter().filter_map(sizes).map(|(own, led)| own.abs_diff(led)).sum();
         let is_known = |it: &Replica| !it.is_shard() || it.raft.is_leader() || sizes(it).is_some();
-        let is_level = gap <= share && self.replicas().all(is_known);
-        let (held, catch_up) = (self.shared.capped_bytes(env), &mut self.shared.memory.catch_up);
+        let is_level = gap <= share && self.replicas.iter().all(is_known);
+        let (held, catch_up) = (self.shared.memory.capped_bytes(env), &mut self.shared.memory.catch_up);
         if is_level {
             catch_up.proven_bytes = catch_up.proven_bytes.max(held);
         }
@@ -102,7 +104,7 @@ impl MultiRaft {
         let is_request_due = env.now() >= catch_up.next_request;
         let mut room = limit.saturating_sub(held);
         catch_up.paused = None;
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             // Without a leader's report, a follower stays as it is.
             let misfit = match sizes(replica) {
                 Some((own, led)) if gap > share && led > own + room => Some(Misfit::State),
@@ -147,7 +149,7 @@ pub(crate) fn refuse_snapshot(
     let Some((limit, share)) = limit.zip(cx.env.config().share_bytes()) else { return false };
     let bytes: u64 = snapshot.chunks.iter().map(|chunk| chunk.bytes).sum();
     let growth = bytes.saturating_sub(machine.data_bytes());
-    let is_too_large = growth > share && cx.shared.capped_bytes(cx.env) + growth > limit;
+    let is_too_large = growth > share && cx.shared.memory.capped_bytes(cx.env) + growth > limit;
     if is_too_large {
         request_snapshot_of(group, cx.env, leader, snapshot.index.next());
     }

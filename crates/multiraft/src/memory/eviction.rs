@@ -5,15 +5,17 @@
 //! LRU and LFU are approximated as in Redis, by random sampling into a pool of the best recent candidates. No
 //! recency or frequency list is kept, and a step costs the same for any number of keys.
 
-use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::{Limit, Victims};
-use crate::groups::{MultiRaft, ReplicaState};
+use super::{MemoryView, OVERSHOOT_BYTES_MAX};
+use crate::groups::{MultiRaft, ReplicaState, Replicas};
 use crate::replica::Replica;
+use crate::shared::Shared;
 use base::{DatabaseId, Duration, GroupId, NodeId, Revision, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::RESTORE_KEY;
 use catalog::memory::EvictionStrategy;
 use catalog::state::databases::is_available;
+use catalog::view::CatalogView;
 use env::request::Waiter;
 use env::{Env, Io};
 use keyspace::Keyspace;
@@ -81,7 +83,24 @@ struct Search<'a> {
     pool: &'a mut EvictionPool,
 }
 
+/// A handle that makes room for writes: it evicts keys at the local leaders.
+pub struct Evictor<'a> {
+    pub(super) replicas: &'a mut Replicas,
+    pub(super) shared: &'a mut Shared,
+    pub(super) view: &'a CatalogView,
+    pub(super) eviction_pools: &'a mut EvictionPools,
+}
+
 impl MultiRaft {
+    /// The handle that evicts keys.
+    #[inline]
+    pub fn evictor(&mut self) -> Evictor<'_> {
+        let Self { replicas, shared, view, eviction_pools, .. } = self;
+        Evictor { replicas, shared, view, eviction_pools }
+    }
+}
+
+impl Evictor<'_> {
     /// Evicts keys if used and pending memory exceed the limit and the policy allows it. The step is bounded;
     /// the rest is evicted before the next command or in later flushes.
     #[inline]
@@ -97,24 +116,13 @@ impl MultiRaft {
     /// arguments.
     pub(crate) fn free_memory_for(&mut self, io: &mut Io, group: GroupId, op: &Op<'_>) {
         if self.shared.memory.is_limited()
-            && let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
+            && let Some(replica) = self.replicas.get_mut(group)
         {
             self.shared.memory.next_growth =
                 replica.admission().unmetered_gap_bytes(&self.shared.context(io), op);
         }
         self.free_memory(io);
         self.shared.memory.next_growth = 0;
-    }
-
-    /// Whether this node should refuse a command that may add data, without asking its shard's leader. A
-    /// follower can't evict, and is above its limit until the leader has done so.
-    #[inline]
-    pub fn is_out_of_memory(&self) -> bool {
-        let memory = &self.shared.memory;
-        let can_leader_evict =
-            |it: &Replica| !it.is_serving() && memory.first_victims(it, Limit::Node).is_some();
-        // Only this node stores its local group.
-        memory.is_full(Some(self.view.local_group)) && !self.replicas().any(can_leader_evict)
     }
 
     fn evict(&mut self, io: &mut Io) {
@@ -129,7 +137,7 @@ impl MultiRaft {
             let (limit, steps) = (quota.limit, memory.victims_of(quota.limit));
             let has_evicted = steps.into_iter().any(|victims| self.evict_among(io, at, victims));
             let may_find_more = has_evicted
-                || !self.replicas().any(|it| it.may_evict(io.env) && it.machine.keyspace().is_some());
+                || !self.replicas.iter().any(|it| it.may_evict(io.env) && it.machine.keyspace().is_some());
             let quotas = &mut self.shared.memory.quotas.all[at..];
             quotas[0].state.is_exhausted = !may_find_more;
             if has_evicted && limit == Limit::Local {
@@ -147,8 +155,10 @@ impl MultiRaft {
         let quota = &memory.quotas.all[at];
         let has_database = |database| memory.is_among(victims, database);
         let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
-        let led =
-            quota.groups.iter().filter_map(|group| self.replica(*group).filter(|it| it.may_evict(io.env)));
+        let led = quota
+            .groups
+            .iter()
+            .filter_map(|group| self.replicas.get(*group).filter(|it| it.may_evict(io.env)));
         let is_spared = |it: &Replica| quota.floors.spares(it.group, memory.kept_bytes(quota.limit, it));
         let has_keys = |it: &Replica| {
             it.machine
@@ -169,7 +179,7 @@ impl MultiRaft {
         let mut excess =
             if awaits_peer { quota.own_excess(memory.next_growth) } else { quota.excess(memory.next_growth) };
         let mut search = Search {
-            replicas: &self.replicas,
+            replicas: self.replicas.states(),
             led: &led,
             among,
             samples: memory.limits.samples,
@@ -199,7 +209,7 @@ impl MultiRaft {
     /// excess.
     fn awaits_peer_eviction(&self, env: &Env, among: Among<'_>) -> bool {
         let has_database = |database| is_available(database) && (among.has_database)(database);
-        let local = self.replica(self.view.local_group).and_then(|replica| replica.machine.keyspace());
+        let local = self.replicas.get(self.view.local_group).and_then(|replica| replica.machine.keyspace());
         let rank = env.active_peers().filter(|node| *node < env.me()).take(TURNS_MAX).count() as u32;
         self.shared.memory.exceeded_since.is_some_and(|since| env.now().since(since) < TURN * rank)
             && local.is_some_and(|keyspace| {
@@ -208,7 +218,7 @@ impl MultiRaft {
     }
 
     fn propose_eviction(&mut self, io: &mut Io, index: usize, victims: &[Victim]) {
-        let Some(replica) = self.replicas[index].active_mut() else { return };
+        let Some(replica) = self.replicas.get_mut(GroupId(index as u32)) else { return };
         for victim in victims {
             replica.proposals.mark_removing(
                 &mut self.shared.context(io),
@@ -219,6 +229,19 @@ impl MultiRaft {
         let mut bytes = Vec::new();
         encode_op(&mut bytes, &Op::Evict(victims.iter().map(Victim::log_entry).collect()));
         replica.write_encoded(&mut self.shared.context(io), Waiter::None, None, &bytes);
+    }
+}
+
+impl MemoryView<'_> {
+    /// Whether this node should refuse a command that may add data, without asking its shard's leader. A
+    /// follower can't evict, and is above its limit until the leader has done so.
+    #[inline]
+    pub fn is_out_of_memory(&self) -> bool {
+        let memory = self.memory;
+        let can_leader_evict =
+            |it: &Replica| !it.is_serving() && memory.first_victims(it, Limit::Node).is_some();
+        // Only this node stores its local group.
+        memory.is_full(Some(self.view.local_group)) && !self.replicas.iter().any(can_leader_evict)
     }
 }
 

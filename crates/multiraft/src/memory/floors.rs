@@ -4,9 +4,10 @@
 //! shards, while other nodes keep older keys. A node that has all shards needs no floors, because its oldest
 //! keys are the oldest of the cluster.
 
+use super::Memory;
 use super::budgets::Limit;
-use crate::groups::MultiRaft;
 use base::{GroupId, Slot};
+use catalog::view::CatalogView;
 use env::wire::usage::{DataUsage, MemoryReport};
 use std::collections::BTreeMap;
 
@@ -32,14 +33,20 @@ impl Floors {
     }
 }
 
-impl MultiRaft {
+impl Memory {
     /// The floors on the node that has sent `report`, under a `limit` of `bytes`.
-    pub(super) fn floors(&self, report: &MemoryReport, limit: Limit, bytes: u64) -> Floors {
+    pub(super) fn floors(
+        &self,
+        view: &CatalogView,
+        report: &MemoryReport,
+        limit: Limit,
+        bytes: u64,
+    ) -> Floors {
         // The order in which databases give way takes precedence.
-        if self.shared.memory.victims_of(limit).len() != 1 {
+        if self.victims_of(limit).len() != 1 {
             return Floors::default();
         }
-        let held = self.view.slots.ranges().filter(|(_, group)| report.replicas.contains_key(group));
+        let held = view.slots.ranges().filter(|(_, group)| report.replicas.contains_key(group));
         let slots = Vec::from_iter(held.map(|(slots, group)| (group, u64::from(slots.count()))));
         let total: u64 = slots.iter().map(|(_, count)| count).sum();
         let floors = slots.into_iter().map(|(group, count)| (group, bytes / total * count / FLOOR_SHARE));

@@ -4,7 +4,7 @@
 use super::budgets::{LOCAL_PERCENT, Limit};
 use super::quotas::CAPPED_PERCENT;
 use super::usage::{by_leaders, part_of};
-use crate::groups::MultiRaft;
+use super::{Memory, MemoryView};
 use base::meter::{Allowance, request_bytes_max};
 use base::{GroupId, NodeId};
 use catalog::Catalog;
@@ -17,12 +17,12 @@ use std::collections::BTreeMap;
 /// The size of each shard, and each node's capacity and contents.
 type Measures = (BTreeMap<GroupId, u64>, BTreeMap<NodeId, NodeCapacity>);
 
-impl MultiRaft {
+impl MemoryView<'_> {
     /// The forecast for the members that have reported, under the placement of `catalog`.
     pub fn forecast(&self, env: &Env, catalog: &Catalog) -> Forecast {
         // One CONFIG SET may change both the placement and the limit.
-        let new =
-            Some(maxmemory(catalog)).filter(|new| self.catalog().is_some_and(|it| maxmemory(it) != *new));
+        let new = Some(maxmemory(catalog))
+            .filter(|new| self.replicas.catalog().is_some_and(|it| maxmemory(it) != *new));
         self.forecast_of(env, catalog, Limit::Node, new)
     }
 
@@ -35,7 +35,7 @@ impl MultiRaft {
     /// The reported sizes of the data that counts against a limit. `bytes` replaces the limit of each host.
     fn measure(&self, env: &Env, catalog: &Catalog, limit: Limit, bytes: Option<u64>) -> Measures {
         let (own, local_group) = (self.memory_report(env), self.view.local_group);
-        let reports = self.usage_reports.with(env.me(), &own);
+        let reports = self.memory.reports.with(env.me(), &own);
         let size = |replica| part_of(replica, limit).map_or(0, |part| part.bytes);
         let shards = by_leaders(reports.clone(), local_group).into_iter();
         let sizes = shards.map(|(group, (_, replica))| (group, size(replica))).collect();
@@ -57,7 +57,7 @@ impl MultiRaft {
     pub fn shortage_with(&self, env: &Env, catalog: &Catalog, additions: &[Addition]) -> Option<String> {
         let (sizes, mut nodes) = self.measure(env, catalog, Limit::Node, None);
         for (node, capacity) in &mut nodes {
-            let percent = self.usable_percent(env, catalog, *node, additions);
+            let percent = self.memory.usable_percent(env, catalog, *node, additions);
             capacity.memory_bytes -= capacity.memory_bytes / 100 * (100 - percent);
         }
         self.shortage_of_additions(catalog, (sizes, nodes), additions).or_else(|| {
@@ -86,36 +86,24 @@ impl MultiRaft {
         let allowance_after = |(node, allowance): (NodeId, Option<Allowance>)| {
             let added = after.planned_bytes(node).unwrap_or(0) - before.planned_bytes(node).unwrap_or(0);
             // A node with a value cache keeps only a part of its data in memory.
-            let free = self.health_of(env, node).memory_free.unwrap_or(u64::MAX);
+            let free = self.memory.health_of(env, node).memory_free.unwrap_or(u64::MAX);
             Some(env.config().allowance_after(allowance?, added.min(free)))
         };
         let peers = env.peers().iter().filter(|(node, _)| env.is_connected(**node));
-        let nodes =
-            peers.map(|(node, peer)| (*node, peer.allowance())).chain([(env.me(), self.allowance(env))]);
+        let nodes = peers
+            .map(|(node, peer)| (*node, peer.allowance()))
+            .chain([(env.me(), self.memory.allowance(env))]);
         let afterwards = nodes.filter_map(allowance_after).reduce(|one, other| one.zip(other, usize::min))?;
         let limits = |addition: &Addition| {
             let has_deltas = addition.mode == Mode::Available;
             let parts = if has_deltas { env.available_write_parts() } else { 1 };
             let limit = |allowance| request_bytes_max(allowance) / parts;
             // Some commands, such as JSON.SET, must also fit into their grant.
-            let (_, granted) = self.shared.divide_room(env, afterwards, has_deltas);
+            let (_, granted) = self.memory.divide_room(env, afterwards, has_deltas);
             let highest = env.config().allowance(|| 0).map_or(env.config().write_bytes_max, limit);
             [highest, limit(granted).min(granted.growth_bytes)]
         };
         Some(additions.iter().map(limits).collect())
-    }
-
-    /// The percentage of a node's capacity that data can take before any key is evicted or refused.
-    fn usable_percent(&self, env: &Env, catalog: &Catalog, node: NodeId, additions: &[Addition]) -> u64 {
-        let has_local = catalog.databases().values().any(|record| record.is_local_to(node))
-            || additions.iter().any(|addition| addition.mode == Mode::Local(node));
-        let is_capped = match node == env.me() {
-            true => self.memory_limit(env).is_some(),
-            false => self.usage_reports.of(node).is_some_and(|report| report.is_capped),
-        };
-        let is_capped_cache = is_capped && self.shared.memory.is_cache();
-        let lower = [has_local.then_some(LOCAL_PERCENT), is_capped_cache.then_some(CAPPED_PERCENT)];
-        lower.into_iter().flatten().min().unwrap_or(100)
     }
 
     fn shortage_of_additions(
@@ -152,7 +140,7 @@ impl MultiRaft {
 
     /// Describes the nodes that couldn't hold the replicas which `commands` place on them.
     pub fn shortage_after(&self, env: &Env, commands: &[CatalogCommand]) -> Option<String> {
-        let (catalog, mut changed) = (self.catalog()?, self.catalog()?.clone());
+        let (catalog, mut changed) = (self.replicas.catalog()?, self.replicas.catalog()?.clone());
         commands.iter().for_each(|command| drop(changed.apply(command.clone())));
         self.forecast(env, &changed).shortage(&self.forecast(env, catalog)).or_else(|| {
             catalog.databases().iter().find_map(|(index, record)| {
@@ -166,7 +154,7 @@ impl MultiRaft {
     /// Describes the shortage if a joining node couldn't hold the replicas that it would get. The first node
     /// of a new zone may get a replica of every shard.
     pub fn join_shortage(&self, env: &Env, join: &CatalogCommand) -> Option<String> {
-        let (catalog, mut changed) = (self.catalog()?, self.catalog()?.clone());
+        let (catalog, mut changed) = (self.replicas.catalog()?, self.replicas.catalog()?.clone());
         let CatalogOutcome::Joined { node } = changed.apply(join.clone()) else { return None };
         // A retry, a further engine, and the replacement of a lost disk are never refused.
         let is_added = changed.hosts().engines.len() > catalog.hosts().engines.len();
@@ -176,7 +164,7 @@ impl MultiRaft {
     /// Describes the nodes that couldn't hold their replicas if this node moved to the zone that it was
     /// started with.
     pub fn zone_shortage(&self, env: &Env) -> Option<String> {
-        let (node, catalog) = (env.me(), self.catalog()?);
+        let (node, catalog) = (env.me(), self.replicas.catalog()?);
         let zone = env.config().zone.clone().filter(|zone| catalog.zone_of(node) != Some(zone))?;
         self.shortage_after(env, &[CatalogCommand::SetZone { node, zone }])
     }
@@ -184,15 +172,30 @@ impl MultiRaft {
     /// The bytes of data that a member holds, and the bytes that it may hold, as far as this node knows.
     pub fn memory_of(&self, env: &Env, node: NodeId) -> Option<(u64, u64)> {
         let (used, capacity, disk_free) = if node == env.me() {
-            let used = self.replicas().map(|it| it.machine.data_bytes()).sum();
+            let used = self.replicas.iter().map(|it| it.machine.data_bytes()).sum();
             let free = super::usage::usable_disk_bytes(env);
             (used, self.capacity_bytes(env), env.config().value_cache.and(free))
         } else {
-            let report = self.usage_reports.of(node)?;
+            let report = self.memory.reports.of(node)?;
             (report.used_bytes(), report.capacity_bytes, report.cache.and(report.disk_free_bytes))
         };
         // With a value cache, the disk is often the nearer limit. The disk needs twice the size of the data.
         Some((used, disk_free.map_or(capacity, |free| capacity.min(used + free / 2))))
+    }
+}
+
+impl Memory {
+    /// The percentage of a node's capacity that data can take before any key is evicted or refused.
+    fn usable_percent(&self, env: &Env, catalog: &Catalog, node: NodeId, additions: &[Addition]) -> u64 {
+        let has_local = catalog.databases().values().any(|record| record.is_local_to(node))
+            || additions.iter().any(|addition| addition.mode == Mode::Local(node));
+        let is_capped = match node == env.me() {
+            true => self.memory_limit(env).is_some(),
+            false => self.reports.of(node).is_some_and(|report| report.is_capped),
+        };
+        let is_capped_cache = is_capped && self.is_cache();
+        let lower = [has_local.then_some(LOCAL_PERCENT), is_capped_cache.then_some(CAPPED_PERCENT)];
+        lower.into_iter().flatten().min().unwrap_or(100)
     }
 }
 

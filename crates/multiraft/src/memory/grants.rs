@@ -10,8 +10,9 @@
 //! The replies of a transaction's parts all meet at one gateway. So the leading nodes also divide the room
 //! for the work of Prepares, and a prepared part's reply stays reserved until its transaction has ended.
 
+use super::Memory;
 use crate::groups::MultiRaft;
-use crate::shared::{Context, Shared};
+use crate::shared::Context;
 use base::meter::Allowance;
 use base::{Duration, GroupId, Index, Time};
 use catalog::Feature;
@@ -151,23 +152,17 @@ impl Turns {
 impl MultiRaft {
     /// Counts the nodes that lead shards, if entries may get grants.
     pub(super) fn count_leading_nodes(&mut self, env: &Env) {
-        if self.may_grant(env) {
+        if self.shared.memory.may_grant(env) {
             let leaders = self.view.shards.iter().filter_map(|shard| self.leader_of(env, *shard));
-            self.shared.turns.leading_nodes = BTreeSet::from_iter(leaders).len();
+            self.shared.memory.turns.leading_nodes = BTreeSet::from_iter(leaders).len();
         }
-    }
-
-    /// Whether the entries of some group may get grants.
-    #[inline]
-    pub fn may_grant(&self, env: &Env) -> bool {
-        self.shared.may_grant(env)
     }
 }
 
-impl Shared {
+impl Memory {
     /// Whether the entries of some group may get grants.
     #[inline]
-    pub(crate) fn may_grant(&self, env: &Env) -> bool {
+    pub fn may_grant(&self, env: &Env) -> bool {
         (env.config().memory_cap_bytes.is_some()
             || env.has_constrained_peer()
             || env.config().starves_entries)
@@ -212,7 +207,7 @@ pub(crate) fn grant(
     cx: &mut Context,
     metering: Metering,
 ) -> Option<Grant> {
-    let (groups, since) = (cx.shared.turns.groups.max(1), machine.applied());
+    let (groups, since) = (cx.shared.memory.turns.groups.max(1), machine.applied());
     if cx.env.config().starves_entries {
         let limit = Allowance { growth_bytes: usize::MAX, work_bytes: usize::MAX };
         // A read that went straight into a sole replica's log may have other commands behind it.
@@ -221,15 +216,15 @@ pub(crate) fn grant(
         return Some(Grant { since, room, limit, work_bytes_min: 0 });
     }
     let (small, limit) =
-        cx.shared.divide_room(cx.env, least_allowance(group, raft, machine, cx)?, metering.has_deltas);
+        cx.shared.memory.divide_room(cx.env, least_allowance(group, raft, machine, cx)?, metering.has_deltas);
     let room = if groups == 1 {
         limit
     } else {
         let (small, large) = match metering.has_prepare {
-            true => cx.shared.room_for_prepares(cx.env, small, limit),
+            true => cx.shared.memory.room_for_prepares(cx.env, small, limit),
             false => (small, limit),
         };
-        let reserved = cx.shared.turns.reserve(group, raft.last_index().next(), large, cx.env.now());
+        let reserved = cx.shared.memory.turns.reserve(group, raft.last_index().next(), large, cx.env.now());
         reserved.zip(small, |reserved, small| reserved + small / groups)
     };
     Some(Grant { since, room, limit, work_bytes_min: WORK_BYTES_MIN })
@@ -246,5 +241,5 @@ pub(crate) fn least_allowance(
     let uncounted = machine.data_bytes().saturating_sub(cx.shared.memory.counted[0].of(group));
     // Every node stores the available databases of the local group.
     let stores = |node| raft.id().is_local() || raft.membership().on_node(node).is_some();
-    cx.shared.least_allowance(cx.env, cx.shared.memory.pending_growth + uncounted, stores)
+    cx.shared.memory.least_allowance_of(cx.env, cx.shared.memory.pending_growth + uncounted, stores)
 }

@@ -2,6 +2,7 @@
 //! delays writes. A leader has its own estimate, which counts only the arguments, because the leader evicts
 //! and refuses by it.
 
+use super::MemoryView;
 use crate::groups::MultiRaft;
 use crate::replica::admission::gap_bytes_of;
 use base::DatabaseId;
@@ -44,24 +45,29 @@ impl MultiRaft {
                 return Growth::Computed(0);
             }
             _ if copies_keys(spec, args) => {
-                return self.source_bytes(database, spec, args).map_or(Growth::Unknown, Growth::Computed);
+                return self
+                    .memory_view()
+                    .source_bytes(database, spec, args)
+                    .map_or(Growth::Unknown, Growth::Computed);
             }
             (_, Group::Bloom) if spec.name == "bf.reserve" => {
                 bytes + filter_bytes(args[2], args[3]).unwrap_or(0)
             }
             (_, Group::Json) => bytes * TEXT_FACTOR,
-            (_, Group::Hash) if self.is_indexed(database, args[1]) => bytes * TEXT_FACTOR,
+            (_, Group::Hash) if self.indexing.is_indexed(database, args[1]) => bytes * TEXT_FACTOR,
             _ => bytes,
         };
         let overhead = if is_available(database) { AVAILABLE_OVERHEAD_BYTES } else { 0 }
             + if spec.group == Group::String { KEY_OVERHEAD_BYTES / 2 } else { KEY_OVERHEAD_BYTES };
         Growth::About(content + overhead * args.len() as u64)
     }
+}
 
+impl MemoryView<'_> {
     /// The size of the keys that a command only reads, if this node has their shards.
     fn source_bytes(&self, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<u64> {
         let size = |key: &[u8]| {
-            let machine = &self.replica(self.view.group_of(database, key))?.machine;
+            let machine = &self.replicas.get(self.view.group_of(database, key))?.machine;
             Some(machine.keyspace()?.candidate(database, key, machine.time()).map_or(0, |it| it.memory_bytes))
         };
         spec.key_refs(args)

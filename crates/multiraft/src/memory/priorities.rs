@@ -5,7 +5,7 @@
 use super::Memory;
 use super::budgets::{Limit, Victims};
 use super::eviction::evictable_keys;
-use crate::groups::MultiRaft;
+use crate::groups::Replicas;
 use crate::replica::Replica;
 use base::{Duration, GroupId, Time, UnixMillis};
 use catalog::memory::EvictionStrategy;
@@ -71,33 +71,29 @@ impl Memory {
         })?;
         Some(best.saturating_mul(if victims.is_own { OWN_POLICY_FACTOR } else { 1 }))
     }
-}
 
-impl MultiRaft {
     /// Updates the estimates of the next shards, if leaders on several nodes may have to evict.
-    pub(super) fn sample_priorities(&mut self, env: &mut Env) {
-        let memory = &self.shared.memory;
-        let used = memory.quotas.all.iter().map(|it| it.used()).fold(0, u64::wrapping_add);
-        let is_shared = memory.quotas.all.iter().any(|it| it.others.can_evict);
-        if !is_shared || !memory.is_nearly_full() || used == memory.priorities.used {
+    pub(super) fn sample_priorities(&mut self, replicas: &Replicas, env: &mut Env) {
+        let used = self.quotas.all.iter().map(|it| it.used()).fold(0, u64::wrapping_add);
+        let is_shared = self.quotas.all.iter().any(|it| it.others.can_evict);
+        if !is_shared || !self.is_nearly_full() || used == self.priorities.used {
             return;
         }
-        if memory.priorities.are_stale(env.now()) {
-            self.shared.memory.quotas.record_change();
+        if self.priorities.are_stale(env.now()) {
+            self.quotas.record_change();
         }
-        self.shared.memory.priorities.sampled_at = env.now();
-        let memory = &self.shared.memory;
-        let last = memory.priorities.last_sampled;
-        let led = self.replicas().filter(|replica| replica.is_serving());
+        self.priorities.sampled_at = env.now();
+        let last = self.priorities.last_sampled;
+        let led = replicas.iter().filter(|replica| replica.is_serving());
         let in_turn = led.clone().filter(|it| it.group > last).chain(led.filter(|it| it.group <= last));
         let mut sampled = Vec::new();
         for replica in in_turn.take(SHARDS_MAX) {
-            for limit in memory.all_limits() {
+            for limit in self.all_limits() {
                 sampled
-                    .push(((replica.group, limit), memory.sample_priority(env, replica, limit).unwrap_or(0)));
+                    .push(((replica.group, limit), self.sample_priority(env, replica, limit).unwrap_or(0)));
             }
         }
-        let priorities = &mut self.shared.memory.priorities;
+        let priorities = &mut self.priorities;
         (priorities.last_sampled, priorities.used) =
             (sampled.last().map_or(last, |((group, _), _)| *group), used);
         priorities.by_group.extend(sampled);

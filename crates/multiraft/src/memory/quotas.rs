@@ -3,12 +3,11 @@
 //! A shard counts with the size that it has at its leader, on every node that has a replica or is to get one.
 //! So a follower's lag hides no data, and room is made before a new replica arrives.
 
-use super::Memory;
 use super::budgets::Limit;
 use super::floors::Floors;
 use super::quota::{EvictionState, Others, Quota};
 use super::usage::{by_leaders, part_of};
-use crate::groups::MultiRaft;
+use super::{Accounting, Memory, MemoryView};
 use base::{DatabaseId, Duration, GroupId, NodeId, Time};
 use catalog::state::databases::is_consistent;
 use env::Env;
@@ -126,49 +125,12 @@ impl Memory {
     }
 }
 
-impl MultiRaft {
+impl MemoryView<'_> {
     /// Whether, by the reports, a shard's leader refuses writes that add data to a database.
     pub fn refuses_growth(&self, group: GroupId, database: DatabaseId) -> bool {
-        let (memory, placed) = (&self.shared.memory, self.view.placement.get(&group));
+        let (memory, placed) = (self.memory, self.view.placement.get(&group));
         let mut concerned = memory.refusing().filter(|it| memory.counts_for(it.limit, database));
         concerned.any(|it| placed.is_some_and(|placed| placed.on_node(it.node).is_some()))
-    }
-
-    /// Derives the quotas again if they are out of date, and reports what the other nodes must know.
-    pub(super) fn update_quotas(&mut self, env: &mut Env) {
-        if self.shared.memory.is_limited() && self.shared.memory.priorities.are_stale(env.now()) {
-            self.sample_priorities(env);
-        }
-        let Memory { quotas, .. } = &mut self.shared.memory;
-        let has_news = std::mem::take(&mut quotas.has_news) || quotas.all.iter().any(Quota::has_news);
-        if has_news && self.usage_reports.of(env.me()).is_some() {
-            self.send_usage(env);
-        }
-        if std::mem::replace(&mut self.shared.memory.quotas.is_valid, true) {
-            return;
-        }
-        let mut all = if self.shared.memory.is_limited() { self.derive_quotas(env) } else { Vec::new() };
-        let (memory, round_trip) = (&mut self.shared.memory, env.round_trips().max().unwrap_or_default());
-        let former = BTreeMap::from_iter(memory.quotas.all.iter().map(|it| ((it.node, it.limit), it)));
-        for quota in &mut all {
-            quota.sums = memory.sums_of(quota);
-            quota.resume(former.get(&(quota.node, quota.limit)).copied());
-            quota.take_small_share(env.now(), round_trip);
-        }
-        memory.quotas.all = all;
-    }
-
-    /// Begins a new period of eviction if the previous period is over.
-    pub(super) fn tick_quotas(&mut self, env: &mut Env) {
-        if !self.shared.memory.is_limited() || env.now() < self.shared.memory.quotas.next_period {
-            return;
-        }
-        self.sample_priorities(env);
-        self.shared.memory.quotas.invalidate();
-        self.measure_memory(env);
-        let quotas = &mut self.shared.memory.quotas;
-        quotas.next_period = env.now() + PERIOD.max(env.round_trips().max().unwrap_or_default() * 2);
-        quotas.all.iter_mut().for_each(Quota::begin_period);
     }
 
     fn derive_quotas(&self, env: &Env) -> Vec<Quota> {
@@ -176,15 +138,15 @@ impl MultiRaft {
         let counts_peers = !base::bug!(env.config().bugs.leaders_ignore_followers_memory);
         // A dead node must not block writes.
         let counts = |node: NodeId| node == me || counts_peers && env.is_in_contact(node);
-        let reports = self.usage_reports.with(me, &own).filter(|(node, _)| counts(*node));
+        let reports = self.memory.reports.with(me, &own).filter(|(node, _)| counts(*node));
         let leaders = by_leaders(reports.clone(), self.view.local_group);
         let mut all = Vec::new();
-        for limit in self.shared.memory.all_limits() {
+        for limit in self.memory.all_limits() {
             for (node, report) in reports.clone() {
                 let Some(bytes) = self.limit_of(me, node, limit, report) else { continue };
-                let mut floors = self.floors(report, limit, bytes);
+                let mut floors = self.memory.floors(self.view, report, limit, bytes);
                 let (groups, others) = self.divide_groups(me, (node, report), limit, &leaders, &mut floors);
-                let sent = |group| part_of(self.usage_reports.of(me)?.replicas.get(group)?, limit);
+                let sent = |group| part_of(self.memory.reports.of(me)?.replicas.get(group)?, limit);
                 let reported = groups.iter().filter_map(sent).map(|part| part.bytes).sum();
                 let has_reported_keys = groups.iter().filter_map(sent).any(|part| part.candidates > 0);
                 let state = EvictionState::default();
@@ -207,7 +169,7 @@ impl MultiRaft {
 
     /// The bytes of a node's limit, if this node's leaders must keep to it.
     fn limit_of(&self, me: NodeId, node: NodeId, limit: Limit, report: &MemoryReport) -> Option<u64> {
-        let (memory, catalog) = (&self.shared.memory, self.catalog()?);
+        let (memory, catalog) = (self.memory, self.replicas.catalog()?);
         let own = memory.bytes_of(limit);
         let scaled =
             own.saturating_mul(catalog.engines_with(me) as u64) / catalog.engines_with(node).max(1) as u64;
@@ -260,6 +222,47 @@ impl MultiRaft {
         parts.retain(|(group, _, part)| !floors.spares(*group, part.bytes));
         others.own_share = own_share(&parts);
         (groups, others)
+    }
+}
+
+impl Accounting<'_> {
+    /// Derives the quotas again if they are out of date, and reports what the other nodes must know.
+    pub(super) fn update_quotas(&mut self, env: &mut Env) {
+        if self.memory.is_limited() && self.memory.priorities.are_stale(env.now()) {
+            self.memory.sample_priorities(self.replicas, env);
+        }
+        let Memory { quotas, .. } = &mut *self.memory;
+        let has_news = std::mem::take(&mut quotas.has_news) || quotas.all.iter().any(Quota::has_news);
+        if has_news && self.memory.reports.of(env.me()).is_some() {
+            self.send_usage(env);
+        }
+        if std::mem::replace(&mut self.memory.quotas.is_valid, true) {
+            return;
+        }
+        let mut all =
+            if self.memory.is_limited() { self.memory_view().derive_quotas(env) } else { Vec::new() };
+        let (memory, round_trip) = (&mut *self.memory, env.round_trips().max().unwrap_or_default());
+        let former = BTreeMap::from_iter(memory.quotas.all.iter().map(|it| ((it.node, it.limit), it)));
+        for quota in &mut all {
+            quota.sums = memory.sums_of(quota);
+            quota.resume(former.get(&(quota.node, quota.limit)).copied());
+            quota.take_small_share(env.now(), round_trip);
+        }
+        memory.quotas.all = all;
+    }
+
+    /// Begins a new period of eviction if the previous period is over.
+    pub(super) fn tick_quotas(&mut self, env: &mut Env) {
+        if !self.memory.is_limited() || env.now() < self.memory.quotas.next_period {
+            return;
+        }
+        self.memory.sample_priorities(self.replicas, env);
+        self.memory.quotas.invalidate();
+        self.count();
+        self.update_quotas(env);
+        let quotas = &mut self.memory.quotas;
+        quotas.next_period = env.now() + PERIOD.max(env.round_trips().max().unwrap_or_default() * 2);
+        quotas.all.iter_mut().for_each(Quota::begin_period);
     }
 }
 

@@ -6,10 +6,9 @@
 //! shrinks the allowances, and makes the node compact its data. Only a cache also evicts keys for unexplained
 //! memory, since it would otherwise refuse writes for good.
 
-use super::Memory;
 use super::quotas::CAPPED_PERCENT;
-use crate::groups::MultiRaft;
-use crate::shared::Shared;
+use super::{Memory, MemoryView};
+use crate::groups::{MultiRaft, Replicas};
 use base::meter::Allowance;
 use base::{Duration, Time};
 use env::api::Effect;
@@ -72,35 +71,27 @@ impl Resident {
     }
 }
 
-impl Shared {
+impl Memory {
     /// Counts the result of a read or a script, which may stay in memory until its client has taken it.
     #[inline]
-    pub(crate) fn record_result(&mut self, bytes: usize) {
-        self.memory.resident.result_bytes += bytes as u64 * RESULT_COPIES;
+    pub fn record_result(&mut self, bytes: usize) {
+        self.resident.result_bytes += bytes as u64 * RESULT_COPIES;
     }
 
     /// Lowers an allowance to what the resident memory and the latest results leave, once that is measured.
     #[inline]
-    pub(crate) fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
-        let (mut allowance, Resident { bytes, result_bytes, .. }) = (allowance?, &self.memory.resident);
+    pub fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
+        let (mut allowance, Resident { bytes, result_bytes, .. }) = (allowance?, &self.resident);
         if let Some(spare) = env.config().spare_work_bytes(bytes + result_bytes).filter(|_| *bytes > 0) {
             allowance.work_bytes = allowance.work_bytes.min(spare);
         }
         Some(allowance)
     }
-}
-
-impl MultiRaft {
-    /// Counts the result of a read or a script, which may stay in memory until its client has taken it.
-    #[inline]
-    pub fn record_result(&mut self, bytes: usize) {
-        self.shared.record_result(bytes);
-    }
 
     /// Counts `bytes` of state that a connection is about to keep, and returns true. Returns false instead if
     /// the resident memory leaves no room for the state.
     pub fn retain_beside_resident(&mut self, env: &Env, bytes: usize) -> bool {
-        let (room, resident) = (self.resident_room_bytes(env), &mut self.shared.memory.resident);
+        let (room, resident) = (self.resident_room_bytes(env), &mut self.resident);
         let unmeasured = resident.result_bytes + resident.retained.iter().sum::<u64>();
         let fits = room.is_none_or(|room| (unmeasured + bytes as u64) as i64 <= room);
         resident.retained[0] += if fits { bytes as u64 } else { 0 };
@@ -110,25 +101,22 @@ impl MultiRaft {
     /// The resident memory that the clients may still take, by the last measurement. The result is negative
     /// beyond their limit, and `None` without a measurement.
     pub fn resident_room_bytes(&self, env: &Env) -> Option<i64> {
-        let bytes = Some(self.shared.memory.resident.bytes).filter(|bytes| *bytes > 0)?;
+        let bytes = Some(self.resident.bytes).filter(|bytes| *bytes > 0)?;
         Some(env.config().resident_bytes_max(ResidentGrowth::Clients)? as i64 - bytes as i64)
     }
+}
 
-    /// Lowers an allowance to what the resident memory and the latest results leave, once that is measured.
-    pub fn fit_to_resident(&self, env: &Env, allowance: Option<Allowance>) -> Option<Allowance> {
-        self.shared.fit_to_resident(env, allowance)
-    }
-
+impl MemoryView<'_> {
     /// A cache's lowered capacity, while its unexplained memory would take it to the backstop, or while some
     /// node has no room for a repair. Evictions might not free any page, so the cache keeps at least half of
     /// its usual `capacity_bytes`.
     pub(super) fn lowered_cache_bytes(&self, env: &Env, capacity_bytes: u64) -> Option<u64> {
-        if !self.shared.memory.is_cache() || env.config().value_cache.is_some() {
+        if !self.memory.is_cache() || env.config().value_cache.is_some() {
             return None;
         }
         // A capacity above the room is due to inherited data, which must not be evicted.
         let room = env.config().raised_data_bytes_max().filter(|room| capacity_bytes <= *room)?;
-        let Memory { catch_up, limits, resident, .. } = &self.shared.memory;
+        let Memory { catch_up, limits, resident, .. } = self.memory;
         // A node that reports `MergePaused` lacks the memory to merge the writes that it has missed. The
         // merge needs room for that node's own keys and a peer's keys at once, so all nodes halve their
         // caches. A cache that can't evict every key doesn't shrink: it might not get below the lower
@@ -138,22 +126,25 @@ impl MultiRaft {
             return Some(capacity_bytes / 2);
         }
         // Evictions would only add to the old values that a running snapshot keeps.
-        let kept = self.replicas().filter_map(|replica| Some(replica.machine.keyspace()?.retained_bytes()));
+        let kept =
+            self.replicas.iter().filter_map(|replica| Some(replica.machine.keyspace()?.retained_bytes()));
         let unexplained =
             kept.chain([catch_up.staged_bytes]).fold(resident.unexplained_bytes(), u64::saturating_sub);
         // A snapshot that is being loaded is unexplained too, but it only takes the place of the data.
-        let is_tight = self.shared.capped_bytes(env) + unexplained > room / 100 * CAPPED_PERCENT;
+        let is_tight = self.memory.capped_bytes(env) + unexplained > room / 100 * CAPPED_PERCENT;
         let bytes = room.saturating_sub(unexplained).max(capacity_bytes / 2);
 
         (is_tight && bytes < capacity_bytes).then_some(bytes)
     }
+}
 
+impl MultiRaft {
     /// Handles a measurement of the process's resident memory.
     pub fn handle_resident_memory(&mut self, env: &mut Env, process_bytes: u64) {
         let config = env.config();
         let Some((overhead, share)) = config.overhead_bytes_max().zip(config.share_bytes()) else { return };
         let bytes = process_bytes / config.memory_cap_shares;
-        let unexplained = bytes.saturating_sub(self.shared.capped_bytes(env) + overhead);
+        let unexplained = bytes.saturating_sub(self.shared.memory.capped_bytes(env) + overhead);
         let resident = &mut self.shared.memory.resident;
         (resident.bytes, resident.result_bytes) = (bytes, 0);
         resident.record_unexplained(env.now(), unexplained);
@@ -163,14 +154,16 @@ impl MultiRaft {
             (resident.compaction, resident.pass_since) = (Some(Default::default()), env.now());
         }
         if let Some((first, cursor)) = resident.compaction {
-            let next = self.compact_from(first, cursor);
+            let next = self.replicas.compact_from(first, cursor);
             let resident = &mut self.shared.memory.resident;
             let pause = PAUSE_MIN.max(env.now().since(resident.pass_since) * PAUSE_PER_PASS);
             (resident.compaction, resident.next_pass) = (next, env.now() + pause);
             env.emit(Effect::PurgeMemory);
         }
     }
+}
 
+impl Replicas {
     /// Compacts a part of the replicas' data. Returns where to go on, or `None` if the pass is complete.
     fn compact_from(
         &mut self,
@@ -178,12 +171,9 @@ impl MultiRaft {
         mut cursor: CompactionCursor,
     ) -> Option<(usize, CompactionCursor)> {
         let mut budget_bytes = STEP_BYTES;
-        for (at, state) in self.replicas.iter_mut().enumerate().skip(first) {
-            if state
-                .active_mut()
-                .is_some_and(|replica| !replica.machine.compact(&mut cursor, &mut budget_bytes))
-            {
-                return Some((at, cursor));
+        for group in self.groups().skip(first) {
+            if self.get_mut(group).is_some_and(|it| !it.machine.compact(&mut cursor, &mut budget_bytes)) {
+                return Some((group.0 as usize, cursor));
             }
             cursor = CompactionCursor::default();
         }

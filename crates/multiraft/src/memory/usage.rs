@@ -2,7 +2,7 @@
 //! is.
 
 use super::budgets::Limit;
-use crate::groups::MultiRaft;
+use super::{Accounting, Memory, MemoryView};
 use crate::replica::Replica;
 use base::{Duration, GroupId, NodeId, Time};
 use env::Env;
@@ -71,19 +71,19 @@ pub(super) fn part_of(replica: &ReplicaUsage, limit: Limit) -> Option<DataUsage>
     }
 }
 
-impl MultiRaft {
+impl Accounting<'_> {
     /// Sends this node's report if it is due. Runs at every heartbeat. A starting node must not call this,
     /// because it doesn't have its data yet.
     pub fn report_usage(&mut self, env: &mut Env) {
         let now = env.now();
-        self.usage_reports.reports.retain(|_, (at, _)| now.since(*at) <= AGE_MAX);
+        self.memory.reports.reports.retain(|_, (at, _)| now.since(*at) <= AGE_MAX);
         self.tick_quotas(env);
-        let is_due = self.usage_reports.reports.get(&env.me()).is_none_or(|(at, last)| {
-            let may_have_news = self.shared.memory.is_nearly_full()
-                || now.since(*at) >= BUSY_INTERVAL && last.used_bytes() != self.shared.memory.used;
+        let is_due = self.memory.reports.reports.get(&env.me()).is_none_or(|(at, last)| {
+            let may_have_news = self.memory.is_nearly_full()
+                || now.since(*at) >= BUSY_INTERVAL && last.used_bytes() != self.memory.used;
             now.since(*at) >= INTERVAL
                 || env.peers().values().any(|peer| peer.is_up() && peer.up_since() >= *at)
-                || may_have_news && last.replicas != self.memory_report(env).replicas
+                || may_have_news && last.replicas != self.memory_view().memory_report(env).replicas
         });
         if is_due {
             self.send_usage(env);
@@ -91,53 +91,30 @@ impl MultiRaft {
     }
 
     pub(super) fn send_usage(&mut self, env: &mut Env) {
-        let report = self.memory_report(env);
+        let report = self.memory_view().memory_report(env);
         env.send_to_all(&PeerMessage::Memory(Box::new(report.clone())));
-        self.handle_usage(env, env.me(), report);
+        self.memory.handle_usage(env, env.me(), report);
     }
+}
 
+impl Memory {
     /// Records a member's report.
     pub(crate) fn handle_usage(&mut self, env: &Env, from: NodeId, report: MemoryReport) {
         let parts = report.replicas.values().flat_map(|it| it.databases.values().chain([&it.total]));
         if parts.map(|part| part.bytes).fold(0, u64::saturating_add) < BYTES_MAX {
-            self.usage_reports.reports.insert(from, (env.now(), report));
-            self.shared.memory.quotas.invalidate();
-        }
-    }
-
-    /// This node's current report.
-    pub(super) fn memory_report(&self, env: &Env) -> MemoryReport {
-        // A split's new shard is empty here while its keys are still in its parent.
-        let has_own_keys = |group: &GroupId| {
-            let split = self.catalog().and_then(|catalog| catalog.open_split());
-            self.view.placement.contains_key(group) && split.is_none_or(|open| open.child != *group)
-        };
-        let placed = self.view.placement.iter().filter(|(_, placed)| placed.on_node(env.me()).is_some());
-        let mut replicas = BTreeMap::from_iter(placed.map(|(group, _)| (*group, ReplicaUsage::default())));
-        replicas.retain(|group, _| !group.is_meta() && has_own_keys(group) && !self.is_quarantined(*group));
-        // A local group that replays its log passes through past sizes, for which no key must be evicted.
-        let is_present = |replica: &Replica| replica.group != self.view.local_group || replica.is_serving();
-        let held = self.replicas().filter(|it| it.machine.keyspace().is_some() && is_present(it));
-        replicas.extend(held.map(|replica| (replica.group, self.usage_of(replica))));
-        let capacity_bytes = self.capacity_bytes(env);
-        let lowered_bytes = self.lowered_cache_bytes(env, capacity_bytes);
-        MemoryReport {
-            capacity_bytes: lowered_bytes.unwrap_or(capacity_bytes),
-            is_capped: self.memory_limit(env).is_some() || lowered_bytes.is_some(),
-            disk_free_bytes: usable_disk_bytes(env),
-            replicas,
-            cache: self.cache_usage(env),
+            self.reports.reports.insert(from, (env.now(), report));
+            self.quotas.invalidate();
         }
     }
 
     fn usage_of(&self, replica: &Replica) -> ReplicaUsage {
-        let (memory, machine) = (&self.shared.memory, &replica.machine);
+        let machine = &replica.machine;
         let part = |limit, bytes| DataUsage {
             bytes,
-            candidates: memory.first_victims(replica, limit).map_or(0, |(_, count)| count),
-            priority: memory.priorities.of(replica.group, limit),
+            candidates: self.first_victims(replica, limit).map_or(0, |(_, count)| count),
+            priority: self.priorities.of(replica.group, limit),
         };
-        let limited = memory.budgets.limited_databases();
+        let limited = self.budgets.limited_databases();
         ReplicaUsage {
             leads_in: replica.is_serving().then(|| replica.raft.term()),
             last_child: machine.ownership().and_then(|own| own.last_child),
@@ -145,6 +122,35 @@ impl MultiRaft {
             databases: limited
                 .map(|id| (id, part(Limit::Database(id), machine.memory_bytes_of(id))))
                 .collect(),
+        }
+    }
+}
+
+impl MemoryView<'_> {
+    /// This node's current report.
+    pub(super) fn memory_report(&self, env: &Env) -> MemoryReport {
+        // A split's new shard is empty here while its keys are still in its parent.
+        let has_own_keys = |group: &GroupId| {
+            let split = self.replicas.catalog().and_then(|catalog| catalog.open_split());
+            self.view.placement.contains_key(group) && split.is_none_or(|open| open.child != *group)
+        };
+        let placed = self.view.placement.iter().filter(|(_, placed)| placed.on_node(env.me()).is_some());
+        let mut replicas = BTreeMap::from_iter(placed.map(|(group, _)| (*group, ReplicaUsage::default())));
+        replicas.retain(|group, _| {
+            !group.is_meta() && has_own_keys(group) && !self.identity.is_quarantined(*group)
+        });
+        // A local group that replays its log passes through past sizes, for which no key must be evicted.
+        let is_present = |replica: &Replica| replica.group != self.view.local_group || replica.is_serving();
+        let held = self.replicas.iter().filter(|it| it.machine.keyspace().is_some() && is_present(it));
+        replicas.extend(held.map(|replica| (replica.group, self.memory.usage_of(replica))));
+        let capacity_bytes = self.capacity_bytes(env);
+        let lowered_bytes = self.lowered_cache_bytes(env, capacity_bytes);
+        MemoryReport {
+            capacity_bytes: lowered_bytes.unwrap_or(capacity_bytes),
+            is_capped: self.memory.memory_limit(env).is_some() || lowered_bytes.is_some(),
+            disk_free_bytes: usable_disk_bytes(env),
+            replicas,
+            cache: self.cache_usage(env),
         }
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! Subscriptions affect only latency: a lost or expired subscription leaves a replica one heartbeat behind.
 
-use crate::groups::{MultiRaft, ReplicaState};
-use crate::shared::Shared;
+use super::Observers;
+use crate::groups::MultiRaft;
 use base::{Duration, NodeId, Time};
 use env::Env;
 use env::wire::PeerMessage;
@@ -20,23 +20,22 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Subscriptions to commit notifications.
 #[derive(Debug, Default)]
-pub(crate) struct CommitSubscribers {
+pub(super) struct CommitSubscribers {
     /// The subscribed peers, and when each subscription expires.
     expiries: BTreeMap<NodeId, Time>,
     /// This node doesn't renew its own subscription before this time.
     renew_at: Time,
 }
 
-impl CommitSubscribers {
+impl Observers {
     /// The subscribed peers.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.expiries.keys().copied()
+    pub(crate) fn commit_subscribers(&self) -> impl Iterator<Item = NodeId> {
+        self.commit_notify.expiries.keys().copied()
     }
-}
 
-impl Shared {
-    /// Subscribes at all peers, ahead of the next message sent.
-    pub(crate) fn subscribe_to_commits(&mut self, env: &mut Env) {
+    /// Asks the leaders to report their commits at once, ahead of the next message sent, so that the local
+    /// replicas apply them without delay.
+    pub fn subscribe_to_commits(&mut self, env: &mut Env) {
         if env.now() >= self.commit_notify.renew_at {
             self.commit_notify.renew_at = env.now() + RENEW_INTERVAL;
             env.send_to_all(&PeerMessage::WantCommitNotify);
@@ -55,9 +54,8 @@ impl Shared {
 impl MultiRaft {
     /// Handles a peer's subscription. A new subscriber is first sent the commits that it has missed.
     pub(crate) fn handle_commit_subscription(&mut self, env: &Env, from: NodeId) {
-        if self.shared.commit_notify.expiries.insert(from, env.now() + SUBSCRIPTION_TTL).is_none() {
-            let leaders =
-                self.replicas.iter().filter_map(ReplicaState::active).filter(|replica| replica.is_serving());
+        if self.shared.observers.commit_notify.expiries.insert(from, env.now() + SUBSCRIPTION_TTL).is_none() {
+            let leaders = self.replicas.iter().filter(|replica| replica.is_serving());
             self.shared.dirty.extend(leaders.map(|replica| replica.group));
         }
     }

@@ -1,14 +1,15 @@
 //! Finds the operations of local clients that belong in the slow log, and records their timelines.
 
-use crate::shared::{Context, Shared};
+use super::Observers;
+use crate::shared::Context;
 use base::{GroupId, Index, Time};
 use bytes::Bytes;
 use env::Env;
-use env::request::Waiter;
+use env::request::{ReplyTicket, Waiter};
 use env::trace::record::{Kind, TraceEvent};
 use shard::op::{BatchReader, encode_op};
 
-impl Shared {
+impl Observers {
     /// Queues a completed operation for the slow log if it was slow. `timeline` holds the operation's trace
     /// events.
     #[inline]
@@ -20,12 +21,7 @@ impl Shared {
         op: &[u8],
         timeline: &[(Time, Kind, u64)],
     ) {
-        let (Waiter::Client(ticket) | Waiter::Exec(ticket)) = waiter else { return };
-        if env
-            .config()
-            .slow_log_threshold
-            .is_some_and(|threshold| env.now().since(ticket.since()) >= threshold)
-        {
+        if let Some(ticket) = slow_client(env, waiter) {
             let event = |(at, kind, number): &(Time, Kind, u64)| TraceEvent {
                 after: at.since(ticket.since()),
                 node: env.me(),
@@ -36,6 +32,18 @@ impl Shared {
             self.slow_ops.push((ticket, Bytes::copy_from_slice(op), timeline.iter().map(event).collect()));
         }
     }
+
+    /// Like `record_slow`, but shares the bytes of a large write instead of copying them.
+    pub(crate) fn record_slow_upload(&mut self, env: &Env, waiter: Waiter, op: &Bytes) {
+        self.slow_ops.extend(slow_client(env, waiter).map(|ticket| (ticket, op.clone(), Vec::new())));
+    }
+}
+
+/// The waiter's ticket, if it is a local client that has waited long enough for the slow log.
+#[inline]
+fn slow_client(env: &Env, waiter: Waiter) -> Option<ReplyTicket> {
+    let (Waiter::Client(ticket) | Waiter::Exec(ticket)) = waiter else { return None };
+    (env.now().since(ticket.since()) >= env.config().slow_log_threshold?).then_some(ticket)
 }
 
 /// Queues the slow client operations of a committed batch for the slow log. `proposed` is the batch's group,
@@ -61,7 +69,7 @@ pub(crate) fn record_slow_batch(
             encode_op(&mut bytes, &op);
             let (group, since, index) = proposed;
             let events = [(since, Kind::Proposed, index.0), (now, Kind::Committed, index.0)];
-            cx.shared.record_slow(cx.env, group, *waiter, &bytes, &events);
+            cx.shared.observers.record_slow(cx.env, group, *waiter, &bytes, &events);
         }
     }
 }

@@ -13,13 +13,14 @@ use base::{Duration, GroupId, NodeId, Time};
 use catalog::command::CatalogCommand;
 use catalog::member::{Addresses, PeerAddress};
 use catalog::state::databases::Mode;
+use catalog::view::CatalogView;
 use env::api::{Effect, Level};
 use env::peer::Peer;
 use env::request::Waiter;
 use env::wire::PeerMessage;
 use env::{Env, Io};
 use shard::op::Op;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// How long a readmitted node may be silent: longer than the driver's pause between two dials.
@@ -48,11 +49,29 @@ struct Relocation {
     address: String,
 }
 
+/// What this node knows of removals that its catalog may not show.
+#[derive(Debug, Default)]
+pub struct Removals {
+    /// When a member first reported that this node was removed from the cluster.
+    noticed_at: Option<Time>,
+    /// The members that have reported this node's removal.
+    rejected_by: BTreeSet<NodeId>,
+    /// The removed nodes that may hand over their available data, each with the time at which that permission
+    /// ends.
+    pub(super) readmitted: BTreeMap<NodeId, Time>,
+}
+
 impl MultiRaft {
+    /// The notices of this node's removal, and the readmitted nodes.
+    #[inline]
+    pub fn removals(&self) -> &Removals {
+        &self.removals
+    }
+
     /// Keeps links to all members. A removed node keeps its link while one of its replicas is still in a
     /// group, or while it is readmitted.
     pub fn refresh_members(&mut self, env: &mut Env) {
-        self.readmitted.retain(|node, until| {
+        self.removals.readmitted.retain(|node, until| {
             if env.is_in_contact(*node) {
                 *until = env.now() + READMISSION_TIMEOUT;
             }
@@ -60,12 +79,13 @@ impl MultiRaft {
         });
         let Some(catalog) = self.catalog() else { return };
         let is_needed = |node: NodeId| {
-            self.replicas()
+            self.replicas
+                .iter()
                 .filter(|replica| !replica.id().is_local())
                 .any(|replica| replica.raft.membership().on_node(node).is_some())
         };
         let (members, departed): (Vec<_>, Vec<_>) = catalog.nodes().iter().partition(|(node, _)| {
-            !catalog.is_removed(**node) || is_needed(**node) || self.readmitted.contains_key(node)
+            !catalog.is_removed(**node) || is_needed(**node) || self.removals.readmitted.contains_key(node)
         });
         let mut addresses: Vec<PeerAddress> = members
             .into_iter()
@@ -82,8 +102,8 @@ impl MultiRaft {
         self.view.gossip_members = gossip_members;
         if addresses != self.view.addresses {
             self.view.addresses = addresses;
-            self.publish_peer_addresses(env);
-            self.persist_identity(env);
+            self.relocations.publish(&self.view, env);
+            self.identity.persist(&self.view, env);
         }
         if departed != self.view.departed {
             env.emit(Effect::SetRemovedPeers(departed.clone()));
@@ -96,37 +116,17 @@ impl MultiRaft {
     pub fn readmit_removed(&mut self, env: &mut Env, node: NodeId) {
         if !self.view.gossip_members.is_empty() && !self.view.removed && self.view.departed.contains(&node) {
             base::mark!("removed_node_readmitted");
-            self.readmitted.insert(node, env.now() + READMISSION_TIMEOUT);
+            self.removals.readmitted.insert(node, env.now() + READMISSION_TIMEOUT);
             self.refresh_members(env);
         }
-    }
-
-    /// Whether a removed node is readmitted.
-    pub fn has_readmitted(&self) -> bool {
-        !self.readmitted.is_empty()
-    }
-
-    /// Whether `node` has a link only to hand over its available data.
-    pub fn is_readmitted(&self, node: NodeId) -> bool {
-        self.readmitted.contains_key(&node)
-    }
-
-    /// Whether member `node` has reported this node's removal, and so needs none of its replicas.
-    pub fn is_rejected_by(&self, node: NodeId) -> bool {
-        self.rejected_by.contains(&node)
-    }
-
-    /// When this node learned from a member that it was removed, if it did.
-    pub fn removal_noticed_at(&self) -> Option<Time> {
-        self.removal_noticed_at
     }
 
     /// Handles the report of member `by` that this node was removed while it was offline. This node continues
     /// as if the catalog had said so, because other nodes may still need its data.
     pub fn handle_removal_notice(&mut self, env: &mut Env, by: NodeId) {
-        self.rejected_by.insert(by);
-        if self.removal_noticed_at.is_none() {
-            self.removal_noticed_at = Some(env.now());
+        self.removals.rejected_by.insert(by);
+        if self.removals.noticed_at.is_none() {
+            self.removals.noticed_at = Some(env.now());
             (self.view.removed, self.view.any_removed) = (true, true);
             let text = format!(
                 "node {by} says that this node was removed from the cluster while it was away: it accepts no more writes to available databases, and exits once no other node needs its data"
@@ -149,24 +149,13 @@ impl MultiRaft {
         let recorded = recorded.address.clone();
         env.log(Level::Info, format!("node {node} doesn't answer at {recorded}; trying {address}"));
         self.relocations.by_node.insert(node, Relocation { recorded, address });
-        self.publish_peer_addresses(env);
-    }
-
-    /// The addresses to dial, for all other members.
-    fn peer_addresses(&self, env: &Env) -> Vec<PeerAddress> {
-        let dialed = |peer: &PeerAddress| {
-            let host = env.config().host.as_ref().filter(|host| host.node == peer.node);
-            let address =
-                host.map(|host| &host.address).or(self.relocations.of(peer)).unwrap_or(&peer.address);
-            PeerAddress { node: peer.node, address: address.clone() }
-        };
-        self.view.addresses.iter().filter(|peer| peer.node != env.me()).map(dialed).collect()
+        self.relocations.publish(&self.view, env);
     }
 
     /// Expires relocations, shares addresses with peers, and reports a change of this node's own addresses.
     /// Runs at every heartbeat.
     pub(super) fn tick_addresses(&mut self, io: &mut Io) {
-        self.expire_relocations(io.env);
+        self.relocations.expire(&self.view, io.env);
         let Some(member) = self.catalog().and_then(|catalog| catalog.active_member(io.env.me())) else {
             return;
         };
@@ -178,45 +167,13 @@ impl MultiRaft {
         let has_moved = *known != own;
         if io.env.now() >= self.relocations.next_share {
             self.relocations.next_share = io.env.now() + SHARE_INTERVAL;
-            self.share_addresses(io.env, &own);
+            self.relocations.share(&self.view, io.env, &own);
         }
         if has_moved {
             if self.view.known {
                 io.env.send_to_all(&PeerMessage::AddressChanged(own.clone()));
             }
             self.handle_address_change(io, io.env.me(), own);
-        }
-    }
-
-    fn expire_relocations(&mut self, env: &mut Env) {
-        let count = self.relocations.by_node.len();
-        self.relocations.by_node.retain(|node, relocation| {
-            let mut recorded = self.view.addresses.iter();
-            let is_current = recorded.any(|peer| peer.node == *node && peer.address == relocation.recorded);
-            let peer = env.peers().get(node).filter(|_| is_current);
-            peer.is_some_and(|peer| peer.is_up() || env.now().since(peer.down_since()) < RELOCATION_TIMEOUT)
-        });
-        if self.relocations.by_node.len() < count {
-            self.publish_peer_addresses(env);
-        }
-    }
-
-    /// Sends each peer the addresses of the members that the peer doesn't reach, this node included. The
-    /// peer's catalog may be outdated.
-    fn share_addresses(&mut self, env: &mut Env, own: &Addresses) {
-        let reached: Vec<NodeId> = env.active_peers().collect();
-        let mut addresses = self.peer_addresses(env);
-        addresses.retain(|peer| reached.contains(&peer.node));
-        for to in Vec::from_iter(env.peers().keys().copied()) {
-            let is_reached = reached.contains(&to);
-            if !is_reached {
-                env.send(to, &PeerMessage::AddressChanged(own.clone()));
-            }
-            for peer in addresses.iter().filter(|peer| peer.node != to) {
-                if !is_reached || !env.peers()[&to].active_peers().contains(&peer.node) {
-                    env.send(to, &PeerMessage::Located(peer.clone()));
-                }
-            }
         }
     }
 
@@ -239,10 +196,76 @@ impl MultiRaft {
         let command = CatalogCommand::SetAddresses { node, addresses }.to_bytes();
         self.write(io, GroupId::META, Waiter::None, &Op::Catalog(&command));
     }
+}
+
+impl Removals {
+    /// Whether a removed node is readmitted.
+    pub fn has_readmitted(&self) -> bool {
+        !self.readmitted.is_empty()
+    }
+
+    /// Whether `node` has a link only to hand over its available data.
+    pub fn is_readmitted(&self, node: NodeId) -> bool {
+        self.readmitted.contains_key(&node)
+    }
+
+    /// Whether member `node` has reported this node's removal, and so needs none of its replicas.
+    pub fn is_rejected_by(&self, node: NodeId) -> bool {
+        self.rejected_by.contains(&node)
+    }
+
+    /// When this node learned from a member that it was removed, if it did.
+    pub fn noticed_at(&self) -> Option<Time> {
+        self.noticed_at
+    }
+}
+
+impl Relocations {
+    /// The addresses to dial, for all other members.
+    fn peer_addresses(&self, view: &CatalogView, env: &Env) -> Vec<PeerAddress> {
+        let dialed = |peer: &PeerAddress| {
+            let host = env.config().host.as_ref().filter(|host| host.node == peer.node);
+            let address = host.map(|host| &host.address).or(self.of(peer)).unwrap_or(&peer.address);
+            PeerAddress { node: peer.node, address: address.clone() }
+        };
+        view.addresses.iter().filter(|peer| peer.node != env.me()).map(dialed).collect()
+    }
+
+    fn expire(&mut self, view: &CatalogView, env: &mut Env) {
+        let count = self.by_node.len();
+        self.by_node.retain(|node, relocation| {
+            let mut recorded = view.addresses.iter();
+            let is_current = recorded.any(|peer| peer.node == *node && peer.address == relocation.recorded);
+            let peer = env.peers().get(node).filter(|_| is_current);
+            peer.is_some_and(|peer| peer.is_up() || env.now().since(peer.down_since()) < RELOCATION_TIMEOUT)
+        });
+        if self.by_node.len() < count {
+            self.publish(view, env);
+        }
+    }
+
+    /// Sends each peer the addresses of the members that the peer doesn't reach, this node included. The
+    /// peer's catalog may be outdated.
+    fn share(&mut self, view: &CatalogView, env: &mut Env, own: &Addresses) {
+        let reached: Vec<NodeId> = env.active_peers().collect();
+        let mut addresses = self.peer_addresses(view, env);
+        addresses.retain(|peer| reached.contains(&peer.node));
+        for to in Vec::from_iter(env.peers().keys().copied()) {
+            let is_reached = reached.contains(&to);
+            if !is_reached {
+                env.send(to, &PeerMessage::AddressChanged(own.clone()));
+            }
+            for peer in addresses.iter().filter(|peer| peer.node != to) {
+                if !is_reached || !env.peers()[&to].active_peers().contains(&peer.node) {
+                    env.send(to, &PeerMessage::Located(peer.clone()));
+                }
+            }
+        }
+    }
 
     /// Tells the driver which peers to dial, and where.
-    pub(crate) fn publish_peer_addresses(&mut self, env: &mut Env) {
-        let others = self.peer_addresses(env);
+    pub(crate) fn publish(&mut self, view: &CatalogView, env: &mut Env) {
+        let others = self.peer_addresses(view, env);
         let now = env.now();
         for peer in &others {
             env.peers_mut().entry(peer.node).or_insert_with(|| Peer::new(now));
@@ -252,9 +275,7 @@ impl MultiRaft {
         env.peers_mut().retain(|node, peer| peer.is_up() || others.iter().any(|listed| listed.node == *node));
         env.emit(Effect::SetPeers(others));
     }
-}
 
-impl Relocations {
     /// The address that replaces the recorded address of `peer`, if there is one.
     fn of(&self, peer: &PeerAddress) -> Option<&String> {
         let relocation = self.by_node.get(&peer.node)?;

@@ -2,9 +2,12 @@
 //! `docs/decisions`). A node whose clock differs from the majority's transfers its leaderships and expires no
 //! keys.
 
-use crate::groups::MultiRaft;
+use crate::flush::timers::Timers;
+use crate::groups::{MultiRaft, Replicas};
+use crate::peers::heartbeat::Heartbeats;
 use base::{NodeId, UnixMillis};
 use catalog::state::databases::{is_available, is_consistent};
+use catalog::view::CatalogView;
 use env::api::Level;
 use env::clock::{ClockAgreement, GROSS_SKEW_MS};
 use env::local_clock::ClockReadings;
@@ -15,28 +18,46 @@ use shard::state_machine::WallClock;
 /// A wall clock that deviates this much from the monotonic clock's prediction has been set.
 const CLOCK_JUMP_MS: u64 = 50;
 
+/// A handle that judges this node's clock. The verdict goes to `Env`, and may move timers and the next
+/// heartbeat.
+pub(crate) struct Clocks<'a> {
+    timers: &'a mut Timers,
+    heartbeats: &'a mut Heartbeats,
+    replicas: &'a Replicas,
+    view: &'a CatalogView,
+}
+
 impl MultiRaft {
+    /// The handle that compares the clocks.
+    #[inline]
+    pub(crate) fn clocks(&mut self) -> Clocks<'_> {
+        let Self { timers, heartbeats, replicas, view, .. } = self;
+        Clocks { timers, heartbeats, replicas, view }
+    }
+
     /// Handles a new wall clock reading. If the clock has jumped, the peers' offsets shift by the same
     /// amount, and skew is checked again before the new time is used.
     pub fn set_clock(&mut self, io: &mut Io, wall: UnixMillis) {
         let jump = wall.0 as i64 - io.env.wall().0 as i64;
         io.env.set_clock(WallClock::new(io.env.now(), wall));
-        self.update_timers(io.env);
+        self.timers.update_all(&self.replicas, io.env);
         self.set_participant_clocks(io);
         if jump.unsigned_abs() > CLOCK_JUMP_MS {
             for peer in io.env.peers_mut().values_mut() {
                 peer.shift_clock_offset(jump);
             }
             io.env.shift_local_clock(jump);
-            self.check_clock_skew(io.env);
+            self.clocks().check_skew(io.env);
             self.wake_all();
             self.plan_tick(io.env);
             self.tick_shard_times(io);
         }
     }
+}
 
+impl Clocks<'_> {
     /// Records the wall clock reading in a peer's heartbeat.
-    pub(super) fn handle_clock_sample(&mut self, env: &mut Env, from: NodeId, wall_ms: u64) {
+    pub(super) fn handle_sample(&mut self, env: &mut Env, from: NodeId, wall_ms: u64) {
         // Heartbeats that were queued during a stall would make every other clock seem behind.
         if env.just_resumed() {
             return;
@@ -44,13 +65,14 @@ impl MultiRaft {
         let local_ms = env.wall().0;
         let Some(peer) = env.peers_mut().get_mut(&from) else { return };
         if peer.record_clock_sample(wall_ms as i64 - local_ms as i64) {
-            self.check_clock_skew(env);
+            self.check_skew(env);
         }
     }
 
     /// Checks whether this node's clock is skewed against the median of all known clocks, including its own.
-    pub(crate) fn check_clock_skew(&mut self, env: &mut Env) {
-        let mut ahead: Vec<i64> = self.other_hosts(env).filter_map(|peer| peer.clock_ahead_ms()).collect();
+    pub(crate) fn check_skew(&mut self, env: &mut Env) {
+        let mut ahead: Vec<i64> =
+            self.replicas.other_hosts(env).filter_map(|peer| peer.clock_ahead_ms()).collect();
         ahead.push(0);
         ahead.sort_unstable();
         // With an even count, take the earlier median: a shard's time can wait, but never go back.
@@ -62,11 +84,11 @@ impl MultiRaft {
         // If the clocks form two equal halves, neither half is corrected, as with two clocks. A node outside
         // both halves follows the nearer half.
         let correction_ms = [median.max(0), later.min(0)].into_iter().find(|ms| skewed && ms.abs() > bound);
-        self.update_clock_agreement(env, &ahead, correction_ms.unwrap_or(0), bound);
+        self.update_agreement(env, &ahead, correction_ms.unwrap_or(0), bound);
         // A node must not lead if its clock is far ahead of another clock and close to none, even if a third
         // clock is unknown or further ahead. A shard's time never goes back, and expired keys are gone.
         let is_alone = ahead.iter().filter(|ahead| ahead.unsigned_abs() <= GROSS_SKEW_MS).count() == 1;
-        let is_far_ahead = !skewed && is_alone && ahead[0] < 0 && self.other_hosts(env).count() > 1;
+        let is_far_ahead = !skewed && is_alone && ahead[0] < 0 && self.replicas.other_hosts(env).count() > 1;
         let is_far_ahead = is_far_ahead && !base::bug!(env.config().bugs.trusts_any_clock);
         let (skewed, median, reference) = if is_far_ahead {
             (true, ahead[0], "another node's, and no known clock agrees with it")
@@ -80,8 +102,8 @@ impl MultiRaft {
         env.update_local_clock(ClockReadings { ahead_ms: ahead, step_ms_max: self.local_step_ms_max(env) });
         if skewed != env.clock_skewed() {
             env.set_clock_skewed(skewed);
-            self.update_timers(env);
-            self.request_heartbeat(env);
+            self.timers.update_all(self.replicas, env);
+            self.heartbeats.request(env);
             if skewed {
                 let text = format!(
                     "this node's clock is {} ms {} {reference}: it transfers its leaderships and expires no keys \
@@ -108,6 +130,36 @@ impl MultiRaft {
         }
     }
 
+    /// Updates the clock agreement used by the local group. `ahead` holds the offsets of all known clocks,
+    /// including this node's.
+    fn update_agreement(&mut self, env: &mut Env, ahead: &[i64], correction_ms: i64, bound: i64) {
+        let members = self.replicas.other_hosts(env).count() + 1;
+        let other = ahead.iter().sum::<i64>();
+        // With two clocks the wrong clock can't be identified, and using it would expire keys too early or
+        // too late. With more members, more samples will arrive.
+        let differ = members == 2 && ahead.len() == 2 && other.abs() > bound;
+        let near = ahead.iter().filter(|ahead| (*ahead - correction_ms).abs() <= bound).count();
+        let agree = near > members / 2 && correction_ms == 0;
+        let is_correction_confirmed = near > ahead.len() / 2 && correction_ms != 0;
+        let before = env.clock_agreement();
+        env.set_clock_agreement(ClockAgreement { correction_ms, is_correction_confirmed, agree, differ });
+        if agree != before.agree {
+            self.timers.update_all(self.replicas, env);
+        }
+        if differ && !before.differ {
+            env.log(
+                Level::Error,
+                format!(
+                    "this node's clock is {} ms {} that of the only other node, and it is unknown which is wrong: synchronize them. Until then no key expires in available databases, and changes stamped more than an hour ahead are deferred",
+                    other.abs(),
+                    if other > 0 { "behind" } else { "ahead of" }
+                ),
+            );
+        }
+    }
+}
+
+impl Replicas {
     /// Whether only two clocks are known, they differ, and neither node has declared its own clock skewed.
     pub(crate) fn has_undecided_skew(&self, env: &Env) -> bool {
         let mut known = self.other_hosts(env).filter(|peer| peer.clock_ahead_ms().is_some());
@@ -127,34 +179,6 @@ impl MultiRaft {
             let mut engines = [first].into_iter().chain(others.map(|(_, peer)| peer));
             engines.find(|peer| peer.clock_ahead_ms().is_some()).unwrap_or(first)
         })
-    }
-
-    /// Updates the clock agreement used by the local group. `ahead` holds the offsets of all known clocks,
-    /// including this node's.
-    fn update_clock_agreement(&mut self, env: &mut Env, ahead: &[i64], correction_ms: i64, bound: i64) {
-        let members = self.other_hosts(env).count() + 1;
-        let other = ahead.iter().sum::<i64>();
-        // With two clocks the wrong clock can't be identified, and using it would expire keys too early or
-        // too late. With more members, more samples will arrive.
-        let differ = members == 2 && ahead.len() == 2 && other.abs() > bound;
-        let near = ahead.iter().filter(|ahead| (*ahead - correction_ms).abs() <= bound).count();
-        let agree = near > members / 2 && correction_ms == 0;
-        let is_correction_confirmed = near > ahead.len() / 2 && correction_ms != 0;
-        let before = env.clock_agreement();
-        env.set_clock_agreement(ClockAgreement { correction_ms, is_correction_confirmed, agree, differ });
-        if agree != before.agree {
-            self.update_timers(env);
-        }
-        if differ && !before.differ {
-            env.log(
-                Level::Error,
-                format!(
-                    "this node's clock is {} ms {} that of the only other node, and it is unknown which is wrong: synchronize them. Until then no key expires in available databases, and changes stamped more than an hour ahead are deferred",
-                    other.abs(),
-                    if other > 0 { "behind" } else { "ahead of" }
-                ),
-            );
-        }
     }
 }
 

@@ -4,10 +4,11 @@
 //! Load must not count as distance, or it would drive the leaderships from node to node. So a distance is the
 //! shortest of many round trips, and it rises only if load can't explain the increase.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use base::{Duration, GroupId, NodeId, ReplicaId, Time};
 use catalog::distances::Distances;
 use catalog::state::placement::Placement;
+use catalog::view::CatalogView;
 use env::Env;
 use env::wire::PeerMessage;
 use env::wire::distance::Distance;
@@ -111,6 +112,51 @@ impl DistanceMeter {
         }
         self.far_nodes = excess.into_iter().filter(|(_, excess)| *excess > 0).map(|(node, _)| node).collect();
     }
+
+    /// The voter that should lead a group. This is the catalog's choice, unless that node doesn't serve and
+    /// another serving voter is better placed than this node.
+    pub(crate) fn preferred_leader(
+        &self,
+        view: &CatalogView,
+        env: &Env,
+        group: GroupId,
+        wanted: &Placement,
+    ) -> Option<ReplicaId> {
+        let chosen = view.leaders.of(group, wanted)?;
+        if chosen.node == env.me() || env.is_peer_serving(chosen.node) {
+            return Some(chosen);
+        }
+        let rank = |node| (view.leaders.zone_rank(node), self.far_voters.contains(&(group, node)));
+        let serving = wanted.replicas.iter().copied().filter(|it| env.is_peer_serving(it.node));
+        serving.min_by_key(|it| rank(it.node)).filter(|it| rank(it.node) < rank(env.me())).or(Some(chosen))
+    }
+
+    /// Updates the distances, and reports them if they have changed or are due. Runs at every ping.
+    pub(super) fn tick(&mut self, replicas: &mut Replicas, view: &CatalogView, env: &mut Env) {
+        let (epoch, now, me) = (replicas.catalog().map(|catalog| catalog.epoch()), env.now(), env.me());
+        let (user_us, system_us) = env.system_stats().cpu_us;
+        let (then, cpu_us) = std::mem::replace(&mut self.last_ping, (now, user_us + system_us));
+        self.is_busy = Duration::from_micros(self.last_ping.1.saturating_sub(cpu_us)) > now.since(then) / 2;
+        self.samples.retain(|node, _| env.peers().contains_key(node));
+        self.distances.retain(|node| node == me || env.peers().contains_key(&node));
+        let report = self.own_report(me);
+        let is_due = self.handle_report(me, &report)
+            || now.since(self.reported_at) >= REPORT_INTERVAL
+            || env.peers().values().any(|peer| peer.is_up() && peer.up_since() >= self.reported_at);
+        if is_due && !report.is_empty() {
+            self.reported_at = now;
+            env.send_to_all(&PeerMessage::Distances(report));
+        }
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.find_far_voters(&view.placement);
+        }
+        // Elections can't wait for a distance to rise: a candidate that gives up too early never wins.
+        let round_trip = |node| self.distances.between(me, node).max(self.recent_round_trip(node));
+        let longest = env.active_peers().filter_map(round_trip).max();
+        for replica in replicas.iter_mut() {
+            replica.raft.set_round_trip(longest.unwrap_or_default());
+        }
+    }
 }
 
 impl MultiRaft {
@@ -122,49 +168,5 @@ impl MultiRaft {
     /// The voters that are far from their group's quorum.
     pub fn far_voters(&self) -> &BTreeSet<(GroupId, NodeId)> {
         &self.distance.far_voters
-    }
-
-    /// The voter that should lead a group. This is the catalog's choice, unless that node doesn't serve and
-    /// another serving voter is better placed than this node.
-    pub(crate) fn preferred_leader(
-        &self,
-        env: &Env,
-        group: GroupId,
-        wanted: &Placement,
-    ) -> Option<ReplicaId> {
-        let chosen = self.view.leaders.of(group, wanted)?;
-        if chosen.node == env.me() || env.is_peer_serving(chosen.node) {
-            return Some(chosen);
-        }
-        let rank = |node| (self.view.leaders.zone_rank(node), self.far_voters().contains(&(group, node)));
-        let serving = wanted.replicas.iter().copied().filter(|it| env.is_peer_serving(it.node));
-        serving.min_by_key(|it| rank(it.node)).filter(|it| rank(it.node) < rank(env.me())).or(Some(chosen))
-    }
-
-    /// Updates the distances, and reports them if they have changed or are due. Runs at every ping.
-    pub(super) fn tick_distances(&mut self, env: &mut Env) {
-        let (epoch, now, me) = (self.catalog().map(|catalog| catalog.epoch()), env.now(), env.me());
-        let (meter, (user_us, system_us)) = (&mut self.distance, env.system_stats().cpu_us);
-        let (then, cpu_us) = std::mem::replace(&mut meter.last_ping, (now, user_us + system_us));
-        meter.is_busy = Duration::from_micros(meter.last_ping.1.saturating_sub(cpu_us)) > now.since(then) / 2;
-        meter.samples.retain(|node, _| env.peers().contains_key(node));
-        meter.distances.retain(|node| node == me || env.peers().contains_key(&node));
-        let report = meter.own_report(me);
-        let is_due = meter.handle_report(me, &report)
-            || now.since(meter.reported_at) >= REPORT_INTERVAL
-            || env.peers().values().any(|peer| peer.is_up() && peer.up_since() >= meter.reported_at);
-        if is_due && !report.is_empty() {
-            meter.reported_at = now;
-            env.send_to_all(&PeerMessage::Distances(report));
-        }
-        if std::mem::replace(&mut meter.epoch, epoch) != epoch {
-            meter.find_far_voters(&self.view.placement);
-        }
-        // Elections can't wait for a distance to rise: a candidate that gives up too early never wins.
-        let round_trip = |node| meter.distances.between(me, node).max(meter.recent_round_trip(node));
-        let longest = env.active_peers().filter_map(round_trip).max();
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
-            replica.raft.set_round_trip(longest.unwrap_or_default());
-        }
     }
 }

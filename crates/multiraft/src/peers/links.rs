@@ -1,7 +1,7 @@
 //! Link state: what the groups do when a link comes up, breaks or falls silent.
 
-use crate::groups::{MultiRaft, ReplicaState};
-use base::{GroupId, NodeId};
+use crate::groups::{MultiRaft, Replicas};
+use base::NodeId;
 use env::api::Effect;
 use env::peer::Peer;
 use env::{Env, Io};
@@ -12,9 +12,7 @@ impl MultiRaft {
     pub fn handle_peer_up(&mut self, env: &mut Env, node: NodeId) {
         let now = env.now();
         env.peers_mut().entry(node).or_insert_with(|| Peer::new(now)).connect(now);
-        for group in 0..self.forwarders.len() {
-            self.dirty_forwarders.insert(GroupId(group as u32));
-        }
+        self.dirty_forwarders.extend(self.replicas.groups());
     }
 
     /// Handles a broken link to `node`. Messages in flight may be lost.
@@ -26,8 +24,7 @@ impl MultiRaft {
         for forwarder in &mut self.forwarders {
             forwarder.handle_link_down(node);
         }
-        for index in 0..self.replicas.len() {
-            let Some(replica) = self.replicas[index].active_mut() else { continue };
+        for replica in self.replicas.iter_mut() {
             replica.wakeups().release_node(&mut self.shared.context(io), node);
             if let Some(peer) = replica.raft.membership().on_node(node)
                 && replica.raft.is_leader()
@@ -44,7 +41,8 @@ impl MultiRaft {
         io.env.record_link_drained(node);
         self.shared.values.start_queued_reads(io.env);
         // The shards take turns to go first, since a single shard may fill the link again.
-        let waiting = self.replicas().filter(|it| it.sessions.has_queued_requests(node)).map(|it| it.group);
+        let waiting =
+            self.replicas.iter().filter(|it| it.sessions.has_queued_requests(node)).map(|it| it.group);
         let mut groups = Vec::from_iter(waiting);
         let first =
             groups.partition_point(|group| Some(*group) <= self.shared.last_resumed.get(&node).copied());
@@ -53,7 +51,7 @@ impl MultiRaft {
             if !io.env.is_link_full(node) {
                 self.shared.last_resumed.insert(node, group);
             }
-            if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
+            if let Some(replica) = self.replicas.get_mut(group) {
                 replica.resume_sessions(&mut self.shared.context(io));
             }
         }
@@ -62,33 +60,12 @@ impl MultiRaft {
     /// Lets the groups that `node` leads start an election sooner, because the link or the failure detector
     /// suggests that `node` is down. This is only a hint.
     pub fn hint_node_lost(&mut self, env: &Env, node: NodeId) {
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             if replica.raft.leader().is_some_and(|leader| leader.node == node) {
                 replica.raft.hint_leader_lost(env.now());
                 self.shared.dirty.push(replica.group);
             }
         }
-    }
-
-    /// Records that bytes came from a peer. `is_partial` means that they were only a keepalive or a part of a
-    /// long frame. Returns false for an unknown peer.
-    pub fn record_peer_activity(&mut self, env: &mut Env, from: NodeId, is_partial: bool) -> bool {
-        let (now, interval) = (env.now(), env.config().heartbeat_interval);
-        let Some(peer) = env.peers_mut().get_mut(&from) else { return false };
-        peer.record_activity(now, is_partial);
-        // Partial activity counts for a leader only while its node heartbeats are overdue. If they get
-        // through, each group's own heartbeats must too. A follower's activity always counts: its heartbeats
-        // show nothing about the other direction, in which the leader's messages may be waiting.
-        let is_overdue = now.since(peer.heartbeat_at()) > interval * 3 / 2;
-        if is_partial {
-            for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
-                if is_overdue && replica.raft.leader().is_some_and(|leader| leader.node == from) {
-                    replica.raft.hint_leader_alive(now);
-                }
-                replica.raft.hint_follower_alive(now, from);
-            }
-        }
-        true
     }
 
     /// Requests a second link beside a link that has been silent for two heartbeats. Breaks a link only when
@@ -118,5 +95,28 @@ impl MultiRaft {
             self.handle_peer_down(io, node);
             io.env.emit(Effect::Reconnect { node });
         }
+    }
+}
+
+impl Replicas {
+    /// Records that bytes came from a peer. `is_partial` means that they were only a keepalive or a part of a
+    /// long frame. Returns false for an unknown peer.
+    pub fn record_peer_activity(&mut self, env: &mut Env, from: NodeId, is_partial: bool) -> bool {
+        let (now, interval) = (env.now(), env.config().heartbeat_interval);
+        let Some(peer) = env.peers_mut().get_mut(&from) else { return false };
+        peer.record_activity(now, is_partial);
+        // Partial activity counts for a leader only while its node heartbeats are overdue. If they get
+        // through, each group's own heartbeats must too. A follower's activity always counts: its heartbeats
+        // show nothing about the other direction, in which the leader's messages may be waiting.
+        let is_overdue = now.since(peer.heartbeat_at()) > interval * 3 / 2;
+        if is_partial {
+            for replica in self.iter_mut() {
+                if is_overdue && replica.raft.leader().is_some_and(|leader| leader.node == from) {
+                    replica.raft.hint_leader_alive(now);
+                }
+                replica.raft.hint_follower_alive(now, from);
+            }
+        }
+        true
     }
 }

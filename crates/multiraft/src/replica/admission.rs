@@ -50,7 +50,7 @@ impl Shared {
             || self.values.is_used_anywhere()
             || env.clock_skewed()
             || self.has_time_ahead
-            || self.must_check_capacity(env)
+            || self.memory.must_check_capacity(env)
     }
 }
 
@@ -58,7 +58,7 @@ impl Admission<'_> {
     /// Reserves memory for an operation about to be proposed, or returns the error that rejects it.
     pub(crate) fn admit(&mut self, cx: &mut Context, op: &Op<'_>) -> Result<(), RequestError> {
         if cx.shared.values.is_used_anywhere() {
-            let is_undoable = cx.shared.may_grant(cx.env) && self.machine.may_need_undo(op);
+            let is_undoable = cx.shared.memory.may_grant(cx.env) && self.machine.may_need_undo(op);
             self.check_values(&cx.shared.values, op, is_undoable.then_some(1))?;
         }
         if let Op::Upload(UploadOp::Execute(id)) = op {
@@ -84,7 +84,7 @@ impl Admission<'_> {
         }
         let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
         budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(group, *database))?;
-        if cx.shared.must_check_capacity(cx.env) {
+        if cx.shared.memory.must_check_capacity(cx.env) {
             let (gap, computed) = (self.unmetered_gap_bytes(cx, op), computed_bytes(self.machine, op));
             check_capacity(self.raft, cx, op, bytes + gap + computed)?;
             bytes += computed;
@@ -174,7 +174,11 @@ impl Admission<'_> {
     /// that a command which doesn't fit fails alone and evicts nothing.
     pub(crate) fn unmetered_gap_bytes(&mut self, cx: &Context, op: &Op<'_>) -> u64 {
         let bytes = gap_bytes(self.machine, op);
-        if bytes > 0 && cx.shared.may_grant(cx.env) && self.least_allowance(cx).is_some() { 0 } else { bytes }
+        if bytes > 0 && cx.shared.memory.may_grant(cx.env) && self.least_allowance(cx).is_some() {
+            0
+        } else {
+            bytes
+        }
     }
 
     /// Records that the next operation removes each of `keys` that has expired entirely.

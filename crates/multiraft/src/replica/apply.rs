@@ -43,17 +43,18 @@ impl Replica {
             // its last proposals with their pins.
             indexes.ignore_pins(leader_term.is_none() && !self.proposals.has_inflight());
             keyspace.set_encodings(cx.shared.encodings);
-            keyspace.watch_changes(cx.shared.is_tracking);
-            keyspace.set_journaled(cx.shared.is_streaming);
-            if cx.shared.is_streaming {
-                keyspace.limit_journal(cx.shared.allowance(cx.env).map_or(usize::MAX, |it| it.work_bytes));
+            keyspace.watch_changes(cx.shared.observers.is_tracking());
+            keyspace.set_journaled(cx.shared.observers.is_streaming());
+            if cx.shared.observers.is_streaming() {
+                keyspace
+                    .limit_journal(cx.shared.memory.allowance(cx.env).map_or(usize::MAX, |it| it.work_bytes));
             }
             keyspace.set_lfu(cx.shared.memory.limits.lfu);
         }
         // A replica that restarts without knowing of a membership change may need votes from old members that
         // are gone, so the commit index is persisted below.
         let has_config_change = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));
-        cx.shared.limit_indexes(cx.env, self.group, &mut self.machine);
+        cx.shared.memory.limit_indexes(cx.env, self.group, &mut self.machine);
         while let Some(entry) = entries.pop_front() {
             if self.pause != Pause::Off {
                 self.pause = Pause::Blocking;
@@ -98,8 +99,11 @@ impl Replica {
                 self.handle_barrier_passed(cx, token);
             }
             self.applied_term = entry.term;
-            cx.shared.limit_indexes(cx.env, self.group, &mut self.machine);
-            cx.shared.turns.record_applied(self.group, entry.index, || self.machine.prepared_reply_bytes());
+            cx.shared.memory.limit_indexes(cx.env, self.group, &mut self.machine);
+            cx.shared
+                .memory
+                .turns
+                .record_applied(self.group, entry.index, || self.machine.prepared_reply_bytes());
             self.follower().serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {
@@ -120,7 +124,7 @@ impl Replica {
             keyspace.take_lookups();
         }
         if has_events {
-            cx.shared.collect_events(cx.env, &mut self.machine);
+            cx.shared.observers.collect_events(cx.env, &mut self.machine);
         }
     }
 
@@ -139,12 +143,12 @@ impl Replica {
         let mut results = Vec::new();
         let applied = self.machine.apply(index, batch, |machine, pos, from, outcome| {
             let waiter = waiters.get(pos).copied().unwrap_or(Waiter::None);
-            if cx.shared.is_streaming
+            if cx.shared.observers.is_streaming()
                 && let Some(keyspace) = machine.keyspace_mut()
             {
-                cx.shared.stream_changes.extend(AppliedChange::take(group, index, keyspace));
+                cx.shared.observers.record_for_stream(AppliedChange::take(group, index, keyspace));
             }
-            if cx.shared.is_tracking {
+            if cx.shared.observers.is_tracking() {
                 let changed = machine.keyspace_mut().map(Keyspace::take_changed).unwrap_or_default();
                 record_changes(cx, group, from, waiter, changed);
             }
@@ -184,7 +188,7 @@ impl Replica {
         });
         self.txns.update_lock_free(&self.machine);
         if let Some(needed) = self.machine.take_awaited_memory().filter(|_| !waiters.is_empty()) {
-            cx.shared.turns.record_overdraft(group, needed, cx.env.now());
+            cx.shared.memory.turns.record_overdraft(group, needed, cx.env.now());
         }
         if let Err(bad) = applied {
             let what = bad.0;
@@ -216,9 +220,10 @@ fn listen_for_events(
     let Some(keyspace) = machine.keyspace_mut() else { return false };
     let is_own = has_waiters && !base::bug!(cx.env.config().bugs.former_leader_drops_events);
     let emits_events = is_own || leads_its_term;
-    keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
+    keyspace.listen(if emits_events { cx.shared.observers.event_classes() } else { Default::default() });
     // A node that has lost its catalog may still lead a shard.
-    cx.shared.has_lost_events |=
-        is_own && !cx.shared.is_loaded && cx.shared.event_classes == Default::default();
+    cx.shared.observers.record_lost_events(
+        is_own && !cx.shared.is_loaded && cx.shared.observers.event_classes() == Default::default(),
+    );
     emits_events
 }

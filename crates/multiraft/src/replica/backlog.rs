@@ -5,7 +5,8 @@
 //! compaction.
 
 use super::Replica;
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, Replicas};
+use crate::per_group::Totals;
 use base::{Entry, GroupId, Index};
 use std::collections::VecDeque;
 
@@ -59,23 +60,26 @@ impl MultiRaft {
     /// backlogs together fit into `bytes_max`.
     pub fn trim_backlogs(&mut self, shipped: &[Index], bytes_max: u64) {
         self.shared.skips_backlog = bytes_max == 0;
-        for group in self.due_groups() {
+        for group in self.ticks.due() {
             let shipped = shipped.get(group.0 as usize).copied().unwrap_or(Index::ZERO);
-            self.trim_backlog(group, |index, _| index <= shipped);
+            self.replicas.trim_backlog(&mut self.shared.backlog_bytes, group, |index, _| index <= shipped);
         }
         let total = self.shared.backlog_bytes.sum();
-        for group in (0..self.replicas.len() as u32).map(GroupId).take_while(|_| total > bytes_max) {
+        for group in self.replicas.groups().take_while(|_| total > bytes_max) {
             let share =
                 u128::from(self.shared.backlog_bytes.of(group)) * u128::from(bytes_max) / u128::from(total);
-            self.trim_backlog(group, |_, bytes| u128::from(bytes) > share);
+            self.replicas
+                .trim_backlog(&mut self.shared.backlog_bytes, group, |_, bytes| u128::from(bytes) > share);
         }
     }
+}
 
-    fn trim_backlog(&mut self, group: GroupId, is_excess: impl Fn(Index, u64) -> bool) {
-        let bytes = self.replicas[group.0 as usize].active_mut().map_or(0, |replica| {
+impl Replicas {
+    fn trim_backlog(&mut self, totals: &mut Totals, group: GroupId, is_excess: impl Fn(Index, u64) -> bool) {
+        let bytes = self.get_mut(group).map_or(0, |replica| {
             replica.backlog.trim(is_excess);
             replica.backlog.bytes
         });
-        self.shared.backlog_bytes.set(group, bytes);
+        totals.set(group, bytes);
     }
 }

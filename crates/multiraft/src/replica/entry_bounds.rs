@@ -41,7 +41,7 @@ impl Replica {
             base::mark!("long_write_begins_an_entry");
             self.propose(cx);
         }
-        if cx.shared.may_grant(cx.env) && op.may_be_metered() {
+        if cx.shared.memory.may_grant(cx.env) && op.may_be_metered() {
             self.proposals.meter(op, self.id().is_local());
         }
         let values = &cx.shared.values;

@@ -4,7 +4,7 @@
 
 use super::Replica;
 use crate::confirmations::HeldResult;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::shared::{Context, Shared};
 use base::{Acknowledgement, GroupId, NodeId};
 use env::wire::reads::{Grant, Point, ReadMessage, RequestId};
@@ -24,7 +24,7 @@ impl MultiRaft {
         let (cx, mut points) = (&mut self.shared.context(io), Vec::with_capacity(groups.len()));
         let is_unchecked = base::bug!(cx.env.config().bugs.reads.grants_unconfirmed);
         for &(group, acknowledgement) in groups {
-            let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+            let replica = self.replicas.get_mut(group);
             let Some(replica) = replica.filter(|it| it.is_shard() && (it.is_serving() || is_unchecked))
             else {
                 points.push((group, None));

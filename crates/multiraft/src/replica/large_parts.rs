@@ -78,11 +78,12 @@ pub(crate) fn input_of_part(
 ) -> ReadInput {
     let input = cx.shared.read_input(cx.env, time);
     let at_gateway = cx.env.peers().get(&part.read.session.node).and_then(|peer| peer.allowance());
-    let least = cx.shared.allowance(cx.env).into_iter().chain(at_gateway).map(|it| it.work_bytes).min();
+    let least =
+        cx.shared.memory.allowance(cx.env).into_iter().chain(at_gateway).map(|it| it.work_bytes).min();
     let Some((least, shards)) = least.zip(part.shards) else { return input };
     let results = cx.shared.served_reads.results_of(part.read).into_iter().flatten();
     let used: u64 = results.filter(|(other, _)| **other != group).map(|(_, bytes)| bytes).sum();
-    let left = cx.shared.turns.share_of(least, shards as usize).saturating_sub(used as usize);
+    let left = cx.shared.memory.turns.share_of(least, shards as usize).saturating_sub(used as usize);
     let work_bytes = input.allowance.map_or(left, |spare| spare.work_bytes.min(left));
     // A listing needn't leave room for the other shards, since the allowance already does.
     ReadInput { allowance: Some(Allowance { growth_bytes: 0, work_bytes }), shards: 1, ..input }

@@ -2,7 +2,7 @@
 //! (`docs/decisions/0060-memory.md`).
 
 use super::Replica;
-use crate::groups::MultiRaft;
+use crate::peek::Peeker;
 use crate::shared::Context;
 use base::database::Database;
 use command::{Spec, id, work};
@@ -57,13 +57,14 @@ impl std::ops::AddAssign for ReadSize {
     }
 }
 
-impl MultiRaft {
+impl Peeker<'_> {
     /// Estimates a read's reply by the values that this node has.
     #[inline]
     pub fn estimate_read(&mut self, command: &Invocation<'_>) -> ReadSize {
         let mut size = ReadSize::default();
         for key in returned_keys(command) {
-            let Some(Replica { machine, .. }) = self.replica_mut(self.view.group_of(command.database, key))
+            let Some(Replica { machine, .. }) =
+                self.replicas.wake(self.shared, self.view.group_of(command.database, key))
             else {
                 size.unknown_keys += 1;
                 continue;

@@ -9,7 +9,7 @@
 
 use super::Replica;
 use crate::forward::without_attempt;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::shared::Context;
 use crate::values::Purpose;
 use base::codec::{Decode, Encode};
@@ -115,8 +115,8 @@ pub(super) fn answer_search(
         return Some(Outcome::Rejected(RequestError::UnknownReply));
     };
     let needs_count = matches!(question.subject, Subject::Status(_))
-        && cx.shared.established_indexes.includes(question.index)
-        && !cx.shared.lacks_index_memory(cx.env);
+        && cx.shared.searches.is_established(question.index)
+        && !cx.shared.memory.lacks_index_memory(cx.env);
     let answer = match machine.answer_search(question, time) {
         // Programs name new keys by the number of documents, so that number must not fall during a rebuild.
         Ok(Answer::Status(status)) if needs_count && status.is_listing() => Answer::Retry.to_bytes(),
@@ -143,14 +143,16 @@ impl MultiRaft {
             LongWork::Search(waiter, task) => {
                 end_long_read(cx, group, waiter, Outcome::Done(task.into_output()))
             }
-            LongWork::Pin(asker, id, task) => {
-                self.answer_pin(io, asker, PinAnswer { id, has_pin: true, answer: task.into_output() })
-            }
+            LongWork::Pin(asker, id, task) => self.indexer().answer_pin(
+                io,
+                asker,
+                PinAnswer { id, has_pin: true, answer: task.into_output() },
+            ),
             LongWork::Digests(asker, id, fork) => send_digests(cx, asker, id, *fork),
-            LongWork::Values(id, task) => self.handle_value_task(io, id, task),
+            LongWork::Values(id, task) => self.cold_values().handle_task(io, id, task),
             LongWork::Write(index, fork) => {
                 // A snapshot may have replaced the state meanwhile.
-                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+                let replica = self.replicas.get_mut(group);
                 let is_next = |entry: &Entry| entry.index == index;
                 if let Some(replica) =
                     replica.filter(|replica| replica.unapplied.front().is_some_and(is_next))

@@ -4,7 +4,7 @@
 use super::Replica;
 use super::locks::Parked;
 use super::upload::without_uploaded_locks;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::shared::Context;
 use crate::values::reads::ReadPart;
 use base::codec::Encode;
@@ -270,7 +270,7 @@ impl Replica {
 impl MultiRaft {
     /// Hands a request to a shard's local participant.
     pub fn deliver_txn_request(&mut self, io: &mut Io, group: GroupId, request: twophase::Request) {
-        self.free_memory(io);
+        self.evictor().free_memory(io);
         match request.body {
             RequestBody::Renew { is_long: true, .. } => {
                 self.shared.long_locks_until = io.env.now() + ParticipantConfig::new(group).renewal_lease;
@@ -281,7 +281,7 @@ impl MultiRaft {
             RequestBody::Abandon { read } => self.shared.values.abandon_read(read),
             _ => {}
         }
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             replica.handle_txn_request(&mut self.shared.context(io), request);
         }
     }
@@ -294,7 +294,7 @@ impl MultiRaft {
 
     /// Hands another shard's reply to a shard's local participant.
     pub fn deliver_txn_reply(&mut self, io: &mut Io, group: GroupId, reply: Reply) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             replica.step_participant(&mut self.shared.context(io), Input::Reply(reply));
         }
     }
@@ -303,7 +303,7 @@ impl MultiRaft {
     pub(crate) fn set_participant_clocks(&mut self, io: &mut Io) {
         let wall = io.env.wall();
         self.announce_watermark(io.env);
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             if replica.is_serving() {
                 replica.step_participant(&mut self.shared.context(io), Input::WallClock(wall));
             }
@@ -313,7 +313,7 @@ impl MultiRaft {
     /// Lets all coordinators catch up with a watermark that a wrong clock has raised. Below its watermark, a
     /// shard can't tell a new transaction from a transaction that it has forgotten.
     fn announce_watermark(&mut self, env: &Env) {
-        let led = self.replicas().filter(|replica| replica.is_serving());
+        let led = self.replicas.iter().filter(|replica| replica.is_serving());
         let highest = led.map(|replica| (replica.machine.txns().low_watermark(), replica.group)).max();
         let Some((low, from)) = highest.filter(|(low, _)| low.millis() > env.wall()) else { return };
         base::mark!("watermark_announced");

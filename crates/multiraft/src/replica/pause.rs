@@ -1,7 +1,7 @@
 //! Pauses a shard for a backup's barrier. The shard's leader goes on replicating but applies nothing, so
 //! nobody learns of a change meanwhile.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use base::GroupId;
 use env::Io;
 
@@ -27,7 +27,7 @@ impl MultiRaft {
 
     /// Ends the pause of all replicas.
     pub fn resume_paused(&mut self, io: &mut Io) {
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             if std::mem::take(&mut replica.pause) == Pause::Blocking {
                 base::mark!("barrier_delayed_an_entry");
                 replica.resume_apply(&mut self.shared.context(io));
@@ -37,7 +37,7 @@ impl MultiRaft {
 
     /// Makes a leader log an entry soon, whatever the state of its disk and memory.
     pub fn log_tick(&mut self, io: &mut Io, group: GroupId) {
-        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+        let replica = self.replicas.get_mut(group);
         if let Some(replica) = replica.filter(|replica| replica.is_serving()) {
             replica.write(&mut self.shared.context(io), env::request::Waiter::None, &shard::op::Op::Tick);
         }

@@ -6,7 +6,7 @@
 
 use super::entry_bounds::HEADROOM_BYTES;
 use super::validation::IsRead;
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, Replicas};
 use crate::submit::local_leader;
 use base::{GroupId, Index, Payload, UnixMillis};
 use env::Io;
@@ -19,13 +19,15 @@ use shard::workspace::read_set::FetchedKey;
 /// With more bytes in flight than this, the pending state isn't computed.
 const REPLAY_BYTES_MAX: usize = 1 << 20;
 
-impl MultiRaft {
+impl Replicas {
     /// Whether this node leads a shard, and one of its operations in flight may change a key that was read.
     pub fn has_pending_change(&self, group: GroupId, is_read: IsRead<'_>) -> bool {
-        self.replica(group)
+        self.get(group)
             .is_some_and(|it| it.is_shard() && it.is_serving() && it.proposals.may_change(&it.raft, is_read))
     }
+}
 
+impl MultiRaft {
     /// Proposes the open batch. Returns each of `keys` that the entries in flight may write, with the value
     /// that it will have afterwards. Returns `None` if these values are in doubt.
     pub fn peek_pending(
@@ -36,7 +38,7 @@ impl MultiRaft {
         now: UnixMillis,
     ) -> Option<Vec<FetchedKey>> {
         self.preserve_order(io, group);
-        let can_peek = self.can_peek(io.env, group);
+        let can_peek = self.replicas.can_peek(io.env, group);
         let replica = local_leader(&mut self.replicas, &self.forwarders, group).filter(|it| {
             can_peek && it.raft.accepts(HEADROOM_BYTES) && !it.proposals.misses_batch_end(&it.raft)
         })?;

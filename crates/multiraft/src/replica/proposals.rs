@@ -413,7 +413,7 @@ impl Proposals {
     /// Fails all proposals in flight, whose outcome can't be known here after a snapshot has replaced the
     /// state.
     pub(crate) fn fail_inflight(&mut self, cx: &mut Context) {
-        cx.shared.has_lost_events |= self.has_inflight() && !self.group.is_meta();
+        cx.shared.observers.record_lost_events(self.has_inflight() && !self.group.is_meta());
         for entry in std::mem::take(&mut self.inflight) {
             let Batch { waiters, reads, .. } = self.release(entry.batch);
             // Forwarded writes are resent when no reply comes, and the group's session table knows whether
@@ -441,7 +441,7 @@ impl Proposals {
         for Inflight { since, batch, is_overdue, .. } in &mut self.inflight {
             // Another leader may have committed the entry, whose events only this replica emits.
             if !is_leader && !self.group.is_meta() && cx.env.now().since(*since) > MESSAGE_TIMEOUT {
-                cx.shared.has_lost_events |= !std::mem::replace(is_overdue, true);
+                cx.shared.observers.record_lost_events(!std::mem::replace(is_overdue, true));
             }
             // The participant must learn of its proposals whenever they are applied.
             let is_expired =

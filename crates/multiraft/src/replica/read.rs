@@ -298,16 +298,22 @@ pub(super) fn execute_read(
     if cx.env.tracer().is_on() {
         cx.env.trace_for(&read.waiter, group, Kind::Read, 0);
     }
-    cx.shared.record_slow(cx.env, group, read.waiter, &read.query, &[(cx.env.now(), Kind::Read, 0)]);
+    cx.shared.observers.record_slow(
+        cx.env,
+        group,
+        read.waiter,
+        &read.query,
+        &[(cx.env.now(), Kind::Read, 0)],
+    );
     machine.set_clock(cx.env.wall());
     cx.shared.wake_if_indexed(group, machine);
     if let Some(outcome) = run_query(machine, cx, group, &read, op.ok(), time) {
         if let Outcome::Done(result) = &outcome {
-            cx.shared.record_result(result.len());
+            cx.shared.memory.record_result(result.len());
         }
         cx.complete_read(group, read.waiter, outcome);
     }
-    cx.shared.collect_events(cx.env, machine);
+    cx.shared.observers.collect_events(cx.env, machine);
 }
 
 /// Runs the query of a read. Returns the outcome, or `None` if another thread computes it.
@@ -365,7 +371,7 @@ fn run_query(
                     &evaluation,
                     cx.shared.seeded_read_input(cx.env, time, evaluation.seed),
                     cx.shared.encodings,
-                    cx.shared.event_classes,
+                    cx.shared.observers.event_classes(),
                 )
                 .into(),
         ),

@@ -83,7 +83,7 @@ impl Replica {
             true => None,
             false => self.machine.read_part(query, input_of_part(cx, (self.group, part), time)),
         };
-        cx.shared.collect_events(cx.env, &mut self.machine);
+        cx.shared.observers.collect_events(cx.env, &mut self.machine);
         if cx.env.tracer().is_on() {
             let key = TraceKey::Span(self.group, SpanId::Read(read));
             cx.env.trace(key, self.group, Kind::Holds, 0);
@@ -95,7 +95,7 @@ impl Replica {
                 return part.reply(Progress::Failed(error.to_resp()));
             }
         };
-        cx.shared.record_result(result.len());
+        cx.shared.memory.record_result(result.len());
         cx.shared.served_reads.add(cx.env, read, self.group, result.len() as u64);
         part.reply(Progress::Done(result))
     }

@@ -5,8 +5,8 @@
 use super::Replica;
 use super::proposals::Proposals;
 use super::wait_queue::WaitQueue;
-use crate::groups::{MultiRaft, ReplicaState};
-use crate::shared::Context;
+use crate::groups::{MultiRaft, Replicas};
+use crate::shared::{Context, Shared};
 use base::database::{Database, Kind};
 use base::{DatabaseId, GroupId, NodeId, SessionId};
 use bytes::Bytes;
@@ -264,9 +264,29 @@ impl Replica {
     }
 }
 
+/// A handle that takes the registrations of blocked commands to their leaders, here or on other nodes.
+pub struct Waits<'a> {
+    replicas: &'a mut Replicas,
+    shared: &'a mut Shared,
+}
+
 impl MultiRaft {
+    /// The handle for the waits of blocked commands.
+    #[inline]
+    pub fn waits(&mut self) -> Waits<'_> {
+        let Self { replicas, shared, .. } = self;
+        Waits { replicas, shared }
+    }
+
+    /// Takes the digests that this node has asked its own replicas for.
+    pub fn take_own_digests(&mut self) -> Vec<env::wire::digests::Digests> {
+        std::mem::take(&mut self.shared.own_digests)
+    }
+}
+
+impl Waits<'_> {
     /// Registers a blocked command with the replica on `leader`, which may be this node.
-    pub fn register_wait(
+    pub fn register(
         &mut self,
         io: &mut Io,
         leader: NodeId,
@@ -288,7 +308,7 @@ impl MultiRaft {
 
     /// Renews this node's registrations with a leader. Returns false if the leader is this node, and has lost
     /// them. A leader on another node reports that with `WaitMessage::Lost`.
-    pub fn renew_waits(&mut self, io: &mut Io, leader: NodeId, group: GroupId, digest: WaitDigest) -> bool {
+    pub fn renew(&mut self, io: &mut Io, leader: NodeId, group: GroupId, digest: WaitDigest) -> bool {
         let session = io.env.session();
         if leader != io.env.me() {
             io.env.send(leader, &PeerMessage::Waits { group, session, message: WaitMessage::Renew(digest) });
@@ -299,7 +319,7 @@ impl MultiRaft {
     }
 
     /// Handles a gateway's message about its blocked commands.
-    pub(crate) fn handle_wait_message(
+    pub(crate) fn handle_message(
         &mut self,
         io: &mut Io,
         group: GroupId,
@@ -321,7 +341,7 @@ impl MultiRaft {
     }
 
     /// Withdraws a registration.
-    pub fn cancel_wait(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
+    pub fn cancel(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
         if leader == io.env.me() {
             self.with_replica(io, group, |replica, cx| replica.wakeups().release(cx, [token]));
@@ -331,7 +351,7 @@ impl MultiRaft {
     }
 
     /// Reports that a woken cross-shard command has found nothing, so that the next consumers are woken.
-    pub fn report_wait_retried(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
+    pub fn report_retried(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
         if leader == io.env.me() {
             self.with_replica(io, group, |replica, cx| {
@@ -341,11 +361,6 @@ impl MultiRaft {
         } else {
             io.env.send(leader, &PeerMessage::WaitRetried { group, session, id });
         }
-    }
-
-    /// Takes the digests that this node has asked its own replicas for.
-    pub fn take_own_digests(&mut self) -> Vec<env::wire::digests::Digests> {
-        std::mem::take(&mut self.shared.own_digests)
     }
 
     /// Takes the ids of the blocked commands that local leaders have woken.
@@ -359,7 +374,7 @@ impl MultiRaft {
         group: GroupId,
         act: impl FnOnce(&mut Replica, &mut Context) -> T,
     ) -> Option<T> {
-        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)?;
+        let replica = self.replicas.get_mut(group)?;
         Some(act(replica, &mut self.shared.context(io)))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Snapshots;
 use super::create::{CATCH_UP_GRACE, SnapshotStarter, serve_chunk};
+use crate::disk::DiskState;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use crate::replica::split::SplitState;
@@ -25,7 +26,17 @@ impl Snapshots {
 }
 
 impl SnapshotStarter<'_> {
-    fn begin_pinned(&mut self, env: &mut Env) -> bool {
+    /// Abandons the snapshot of a barrier that has failed.
+    pub fn unpin(&mut self, env: &mut Env, id: SnapshotId) {
+        self.snapshots.pinned_until = Time::ZERO;
+        if self.snapshots.is_writing(id) {
+            self.snapshots.postpone(self.machine, env);
+        }
+    }
+
+    /// Begins a snapshot of the current state in place of any routine snapshot, and pins it. Returns false if
+    /// that isn't possible now, for example while somebody reads the last snapshot.
+    pub fn begin_pinned(&mut self, env: &mut Env) -> bool {
         if !self.snapshots.can_pin(self.split, env) {
             return false;
         }
@@ -53,31 +64,18 @@ impl Replica {
     }
 }
 
-impl MultiRaft {
+impl DiskState {
     /// Whether snapshots may stay pinned. The WAL grows meanwhile, up to half of the space for it.
     pub fn has_room_for_pins(&self, env: &Env) -> bool {
         let free_bytes = env.system_stats().disk_free_bytes;
-        !env.disk().lacks_space() && free_bytes.is_none_or(|free| self.disk.log_bytes < free)
+        !env.disk().lacks_space() && free_bytes.is_none_or(|free| self.log_bytes < free)
     }
+}
 
-    /// Begins a snapshot of a group's current state in place of any routine snapshot, and pins it. Returns
-    /// false if that isn't possible now, for example while somebody reads the last snapshot.
-    pub fn begin_pinned_snapshot(&mut self, env: &mut Env, group: GroupId) -> bool {
-        self.replica_mut(group).is_some_and(|replica| replica.snapshot_starter().begin_pinned(env))
-    }
-
-    /// Abandons the snapshot of a barrier that has failed.
-    pub fn unpin_snapshot(&mut self, env: &mut Env, group: GroupId, id: SnapshotId) {
-        let Some(replica) = self.replica_mut(group) else { return };
-        replica.snapshots.pinned_until = Time::ZERO;
-        if replica.is_writing_snapshot(id) {
-            replica.snapshots.postpone(&mut replica.machine, env);
-        }
-    }
-
+impl MultiRaft {
     /// Keeps a snapshot pinned for a while longer, and returns the snapshot's state.
     pub fn renew_pin(&mut self, env: &Env, group: GroupId, id: SnapshotId) -> SnapshotState {
-        let has_room = self.has_room_for_pins(env);
+        let has_room = self.disk.has_room_for_pins(env);
         let Some(replica) = self.replica_mut(group).filter(|_| has_room) else { return SnapshotState::Gone };
         let state = if replica.snapshots.newest.id() == id {
             let chunks = replica.snapshots.newest.chunks.len() as u32;
@@ -90,13 +88,13 @@ impl MultiRaft {
         replica.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
         state
     }
+}
 
-    /// Requests a chunk of a pinned snapshot from node `from`. A chunk of this node arrives as
-    /// `DiskEvent::BackupChunk`.
-    pub fn request_chunk(&self, env: &mut Env, from: NodeId, chunk: ChunkId) {
-        match from == env.me() {
-            true => serve_chunk(env, from, chunk),
-            false => env.send(from, &PeerMessage::ChunkRequest(chunk)),
-        }
+/// Requests a chunk of a pinned snapshot from node `from`. A chunk of this node arrives as
+/// `DiskEvent::BackupChunk`.
+pub fn request_chunk(env: &mut Env, from: NodeId, chunk: ChunkId) {
+    match from == env.me() {
+        true => serve_chunk(env, from, chunk),
+        false => env.send(from, &PeerMessage::ChunkRequest(chunk)),
     }
 }

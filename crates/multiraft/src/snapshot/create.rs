@@ -69,7 +69,7 @@ pub(super) struct SnapshotWriter {
 }
 
 /// A handle that begins a replica's snapshots. It changes the state machine only to start a snapshot there.
-pub(super) struct SnapshotStarter<'a> {
+pub struct SnapshotStarter<'a> {
     pub(super) snapshots: &'a mut Snapshots,
     pub(super) machine: &'a mut StateMachine,
     pub(super) raft: &'a Raft,
@@ -299,7 +299,7 @@ impl SnapshotStarter<'_> {
 
     /// Returns the id of a snapshot of the current state, beginning one if necessary. `None` if that isn't
     /// possible now, for example while the state has uncommitted changes.
-    pub(crate) fn ensure_current(&mut self, env: &mut Env) -> Option<SnapshotId> {
+    pub fn ensure_current(&mut self, env: &mut Env) -> Option<SnapshotId> {
         if self.snapshots.is_current(self.machine) || base::bug!(env.config().bugs.export_reuses_snapshot) {
             return Some(self.snapshots.newest.id());
         }

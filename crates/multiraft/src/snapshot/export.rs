@@ -41,7 +41,35 @@ impl Snapshots {
 }
 
 impl SnapshotStarter<'_> {
-    fn grant_lease(
+    /// Keeps the snapshot from being replaced while it is read, unless the log grows too large.
+    pub fn keep(self, now: Time) {
+        self.snapshots.keep(now);
+    }
+
+    /// Aborts snapshot `id`, if it is the one being written.
+    pub fn abort(self, env: &mut Env, id: SnapshotId) {
+        if self.snapshots.is_writing(id) {
+            self.snapshots.abort(self.machine, env);
+        }
+    }
+
+    /// Begins a snapshot that stays in memory, in place of any snapshot that is being written.
+    pub fn begin_diskless(self, env: &mut Env) {
+        self.snapshots.postpone(self.machine, env);
+        self.snapshots.queue = Default::default();
+        self.machine.keyspace_mut().into_iter().for_each(Keyspace::begin_snapshot);
+    }
+
+    /// Abandons the snapshot in memory, if there still is one.
+    pub fn abandon_diskless(self) {
+        if self.snapshots.has_diskless(self.machine) {
+            self.machine.keyspace_mut().into_iter().for_each(Keyspace::abandon_snapshot);
+        }
+    }
+
+    /// Grants or renews node `to`'s lease on a snapshot, beginning one if needed. `None` if that isn't
+    /// possible now, for example while this node `is_exporting` itself.
+    pub fn grant_lease(
         &mut self,
         env: &mut Env,
         to: NodeId,
@@ -106,52 +134,15 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Returns the id of a snapshot of a group's current state, beginning one if necessary. `None` if that
-    /// isn't possible now.
-    pub fn ensure_current_snapshot(&mut self, env: &mut Env, group: GroupId) -> Option<SnapshotId> {
-        self.replica_mut(group)?.snapshot_starter().ensure_current(env)
-    }
-
-    /// Keeps a group's snapshot from being replaced while it is read, unless the log grows too large.
-    pub fn keep_snapshot(&mut self, group: GroupId, now: Time) {
-        if let Some(replica) = self.replica_mut(group) {
-            replica.snapshots.keep(now);
-        }
-    }
-
-    /// Aborts snapshot `id`, if it is the one being written.
-    pub fn abort_snapshot(&mut self, env: &mut Env, group: GroupId, id: SnapshotId) {
-        if let Some(replica) = self.replica_mut(group).filter(|replica| replica.is_writing_snapshot(id)) {
-            replica.snapshots.abort(&mut replica.machine, env);
-        }
-    }
-
-    /// Grants or renews node `to`'s lease on a snapshot, beginning one if needed. `None` if that isn't
-    /// possible now, for example while this node `is_exporting` itself.
-    pub fn grant_snapshot_lease(
-        &mut self,
-        env: &mut Env,
-        to: NodeId,
-        request: SnapshotLeaseRequest,
-        is_exporting: bool,
-    ) -> Option<SnapshotLeaseGrant> {
-        self.replica_mut(request.group)?.snapshot_starter().grant_lease(env, to, request, is_exporting)
-    }
-
-    /// Begins a snapshot that stays in memory, in place of any snapshot that is being written.
-    pub fn begin_diskless_snapshot(&mut self, env: &mut Env, group: GroupId) {
-        let Some(replica) = self.replica_mut(group) else { return };
-        replica.snapshots.postpone(&mut replica.machine, env);
-        replica.snapshots.queue = Default::default();
-        if let Some(keyspace) = replica.machine.keyspace_mut() {
-            keyspace.begin_snapshot();
-        }
+    /// The snapshots of a group's local replica, for an export or a backup. Wakes the group.
+    pub fn snapshots_of(&mut self, group: GroupId) -> Option<SnapshotStarter<'_>> {
+        self.replica_mut(group).map(Replica::snapshot_starter)
     }
 
     /// The next chunk of a snapshot in memory, or `None` after the last chunk. The result is pending while
     /// the chunk's cold values are read, or while a flush awaits its outcome.
     pub fn poll_diskless_chunk(&mut self, env: &mut Env, group: GroupId) -> Poll<Option<Filled>> {
-        let Some(replica) = self.replicas[group.0 as usize].active_mut() else { return Poll::Ready(None) };
+        let Some(replica) = self.replicas.get_mut(group) else { return Poll::Ready(None) };
         let (queue, bytes) = (&mut replica.snapshots.queue, env.config().snapshot_chunk_bytes);
         if queue.len() == 0 && !replica.machine.keyspace().is_some_and(Keyspace::is_snapshot_paused) {
             let chunk = replica.machine.keyspace_mut().and_then(|it| it.next_open_chunk(bytes, None));
@@ -159,13 +150,5 @@ impl MultiRaft {
             queue.push(env, &mut self.shared.values, group, chunk);
         }
         queue.pop().map_or(Poll::Pending, |chunk| Poll::Ready(Some(chunk)))
-    }
-
-    /// Abandons a group's snapshot in memory, if it still has one.
-    pub fn abandon_diskless_snapshot(&mut self, group: GroupId) {
-        let replica = self.replica_mut(group).filter(|replica| replica.has_diskless_snapshot());
-        if let Some(keyspace) = replica.and_then(|replica| replica.machine.keyspace_mut()) {
-            keyspace.abandon_snapshot();
-        }
     }
 }

@@ -9,7 +9,6 @@
 use super::Snapshots;
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
 use super::load::SnapshotLoader;
-use crate::key_changes::KeyChange;
 use crate::memory::catch_up::{Misfit, refuse_snapshot};
 use crate::replica::Replica;
 use crate::shared::Context;
@@ -403,11 +402,7 @@ impl Replica {
     pub(super) fn finish_install(&mut self, cx: &mut Context, machine: StateMachine) {
         let Some(install) = self.snapshots.install.take() else { return };
         self.machine = machine;
-        if cx.shared.is_tracking {
-            base::mark!("changes_skipped_by_a_snapshot");
-            cx.shared.key_changes.push(KeyChange::anything());
-        }
-        cx.shared.break_stream("a replica was far behind, and was replaced by a snapshot");
+        cx.shared.observers.report_gap("a replica was far behind, and was replaced by a snapshot");
         self.machine.set_bugs(cx.env.config().bugs);
         let index = install.record.index;
         self.applied_term = install.record.term;

@@ -5,7 +5,8 @@
 //! A loading replica neither serves nor applies, and none of its earlier state is in memory.
 
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, ReplicaState, Replicas};
+use crate::shared::Shared;
 use crate::startup::Source;
 use crate::values::open_file;
 use base::value_file::ValueFile;
@@ -202,18 +203,20 @@ impl ReplicaState {
     }
 }
 
-impl MultiRaft {
+impl Replicas {
     /// Reads the next chunk, unless the loader waits for something.
-    pub(crate) fn resume_snapshot_loader(&mut self, env: &mut Env, group: GroupId) {
-        let load = self.replicas[group.0 as usize].loader_mut();
+    pub(crate) fn resume_snapshot_loader(&mut self, shared: &mut Shared, env: &mut Env, group: GroupId) {
+        let load = self[group].loader_mut();
         if let Some(load) = load.filter(|load| load.reading.is_none() && load.fetch.is_none()) {
-            self.shared.values.touch(group);
-            if !self.shared.values.await_spills(env, group) {
+            shared.values.touch(group);
+            if !shared.values.await_spills(env, &shared.memory.spills, group) {
                 load.read_next(env);
             }
         }
     }
+}
 
+impl MultiRaft {
     /// Handles a chunk read; `bytes` is `None` if it failed.
     pub(crate) fn handle_snapshot_read(
         &mut self,
@@ -234,7 +237,7 @@ impl MultiRaft {
         chunk: ChunkId,
         bytes: Option<Bytes>,
     ) {
-        let active = self.replicas.get_mut(chunk.group.0 as usize).and_then(ReplicaState::active_mut);
+        let active = self.replicas.get_mut(chunk.group);
         match active.filter(|replica| !replica.is_loading()) {
             Some(replica) => {
                 if let Some(failure) = replica.snapshots.handle_chunk(io.env, from, chunk, bytes) {
@@ -254,7 +257,7 @@ impl MultiRaft {
         group: GroupId,
         step: impl FnOnce(&mut SnapshotLoader, &mut Env) -> LoadProgress,
     ) {
-        let Some(state) = self.replicas.get_mut(group.0 as usize) else { return };
+        let Some(state) = self.replicas.state_mut(group) else { return };
         let id = match state {
             ReplicaState::Absent | ReplicaState::Damaged(_) => return,
             ReplicaState::Loading(loading) => loading.id,
@@ -262,7 +265,7 @@ impl MultiRaft {
         };
         let Some(load) = state.loader_mut() else { return };
         match step(load, io.env) {
-            LoadProgress::Pending => self.resume_snapshot_loader(io.env, group),
+            LoadProgress::Pending => self.replicas.resume_snapshot_loader(&mut self.shared, io.env, group),
             LoadProgress::Done(machine) => match state {
                 ReplicaState::Active(replica) => {
                     replica.finish_install(&mut self.shared.context(io), *machine)

@@ -5,7 +5,7 @@ use crate::groups::MultiRaft;
 use base::{GroupId, Index};
 use env::Io;
 use env::request::{Outcome, Waiter};
-use shard::op::{Op, encode_op};
+use shard::op::Op;
 
 /// The progress of the barrier.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,16 +24,14 @@ impl MultiRaft {
     pub fn is_catalog_synced(&mut self, io: &mut Io) -> bool {
         match self.startup_barrier {
             // No leader answers a removed node.
-            _ if self.removal_noticed_at.is_some() => true,
+            _ if self.removals.noticed_at().is_some() => true,
             StartupBarrier::NotStarted => {
                 self.startup_barrier = StartupBarrier::Querying;
-                let mut query = Vec::new();
-                encode_op(&mut query, &Op::Catalog(b""));
-                self.read(io, GroupId::META, Waiter::StartupBarrier, query.into(), false);
+                self.read_op(io, GroupId::META, Waiter::StartupBarrier, &Op::Catalog(b""));
                 false
             }
             StartupBarrier::Querying => false,
-            StartupBarrier::At(index) => index <= self.view_as_of(),
+            StartupBarrier::At(index) => index <= self.view.as_of,
         }
     }
 
@@ -47,13 +45,15 @@ impl MultiRaft {
         }
         self.is_catalog_synced(io) && matches!(self.startup_barrier, StartupBarrier::At(Index(1..)))
     }
+}
 
+impl StartupBarrier {
     /// Handles the leader's index. If no leader answers, the barrier passes anyway.
-    pub(crate) fn handle_startup_index(&mut self, outcome: Outcome) {
+    pub(crate) fn handle_index(&mut self, outcome: Outcome) {
         let index = match outcome {
             Outcome::Done(reply) => reply[..].try_into().map_or(0, u64::from_le_bytes),
             _ => 0,
         };
-        self.startup_barrier = StartupBarrier::At(Index(index));
+        *self = Self::At(Index(index));
     }
 }

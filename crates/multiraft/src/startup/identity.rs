@@ -2,12 +2,14 @@
 //! be reused, the cluster's lease timing, and peer addresses. Generations and timing are needed before any
 //! replica votes, and so before the catalog can be read.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::flush::timers::Timers;
+use crate::groups::{MultiRaft, Replicas};
 use base::codec::{DecodeError, Decoder, Encoder};
-use base::{Duration, GroupId, NodeId};
+use base::{Duration, GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
 use catalog::member::PeerAddress;
 use catalog::state::Timing;
+use catalog::view::CatalogView;
 use env::Env;
 use env::api::Level;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,32 +41,61 @@ struct LocalMetadata {
     election_timeout: Option<Duration>,
 }
 
-impl MultiRaft {
-    /// Restores the metadata that an earlier incarnation wrote.
-    pub(crate) fn restore_metadata(&mut self, env: &mut Env, settings: Bytes) -> Result<(), DecodeError> {
-        let LocalMetadata { generations, timing, peers, quarantined, silent_since, election_timeout } =
-            LocalMetadata::decode(settings)?;
-        (self.silence.since, self.silence.restored) = (silent_since, silent_since);
-        (self.generations, self.quarantined) = (generations, quarantined);
-        if let Some(timing) = timing {
-            self.apply_timing(env, timing);
-        }
-        self.election_timeout.recorded = election_timeout;
-        if let Some(timeout) = election_timeout {
-            self.set_election_timeout(env, timeout, timeout);
-        }
-        if self.view.addresses.is_empty() {
-            self.view.addresses = peers;
-        }
-        Ok(())
+/// The state that this node keeps in its identity record.
+#[derive(Debug, Default)]
+pub struct StoredIdentity {
+    /// The cluster's id.
+    cluster: u128,
+    /// The newest generation of each group that has had a replica here.
+    generations: BTreeMap<GroupId, u32>,
+    /// The groups whose replica a leader has contradicted.
+    quarantined: BTreeSet<GroupId>,
+    /// The lease timing that the cluster was created with, once it is known.
+    pub(crate) timing: Option<Timing>,
+    pub(crate) election_timeout: crate::election_timeout::ElectionTimeout,
+    pub(crate) silence: super::silence::Silence,
+}
+
+impl StoredIdentity {
+    pub(crate) fn new(cluster: u128) -> Self {
+        Self { cluster, ..Self::default() }
+    }
+
+    pub(crate) fn generations(&self) -> &BTreeMap<GroupId, u32> {
+        &self.generations
+    }
+
+    /// Records that replicas up to `generation` have existed here. None of them may be created again.
+    pub(crate) fn record_generation(&mut self, group: GroupId, generation: u32) {
+        let newest = self.generations.entry(group).or_default();
+        *newest = generation.max(*newest);
+    }
+
+    /// Whether replica `id` is newer than all replicas that its group has had here.
+    pub(crate) fn is_unused(&self, group: GroupId, id: ReplicaId) -> bool {
+        self.generations.get(&group).is_none_or(|last| id.generation > *last)
+    }
+
+    pub(crate) fn quarantined(&self) -> &BTreeSet<GroupId> {
+        &self.quarantined
+    }
+
+    /// Whether this node's replica of a group is in quarantine.
+    pub fn is_quarantined(&self, group: GroupId) -> bool {
+        self.quarantined.contains(&group)
+    }
+
+    /// Begins or ends the quarantine of a group's replica. Returns whether that is a change.
+    pub(crate) fn set_quarantined(&mut self, group: GroupId, is_quarantined: bool) -> bool {
+        if is_quarantined { self.quarantined.insert(group) } else { self.quarantined.remove(&group) }
     }
 
     /// Queues the identity record, with the current metadata, for the next WAL write.
-    pub(crate) fn persist_identity(&mut self, env: &mut Env) {
-        env.append_to_wal(self.identity_op(env));
+    pub(crate) fn persist(&mut self, view: &CatalogView, env: &mut Env) {
+        env.append_to_wal(self.to_op(view, env));
     }
 
-    pub(crate) fn identity_op(&self, env: &Env) -> DiskOp {
+    pub(crate) fn to_op(&self, view: &CatalogView, env: &Env) -> DiskOp {
         let me = env.me();
         let metadata = LocalMetadata {
             generations: self.generations.clone(),
@@ -72,7 +103,7 @@ impl MultiRaft {
             quarantined: self.quarantined.clone(),
             silent_since: self.silence.since,
             election_timeout: self.election_timeout.recorded,
-            peers: self.view.addresses.iter().filter(|peer| peer.node != me).cloned().collect(),
+            peers: view.addresses.iter().filter(|peer| peer.node != me).cloned().collect(),
         };
         DiskOp::Identity(Identity {
             cluster: self.cluster,
@@ -81,14 +112,58 @@ impl MultiRaft {
             settings: metadata.encode(),
         })
     }
+}
 
+/// A handle that gives the cluster's timing to all replicas, and records it in the identity.
+pub(crate) struct Timekeeper<'a> {
+    pub(crate) identity: &'a mut StoredIdentity,
+    pub(crate) replicas: &'a mut Replicas,
+    pub(crate) timers: &'a mut Timers,
+    pub(crate) view: &'a CatalogView,
+}
+
+impl MultiRaft {
+    /// The state that this node keeps in its identity record.
+    #[inline]
+    pub fn identity(&self) -> &StoredIdentity {
+        &self.identity
+    }
+
+    /// The handle that changes the timing.
+    #[inline]
+    pub(crate) fn timekeeper(&mut self) -> Timekeeper<'_> {
+        let Self { identity, replicas, timers, view, .. } = self;
+        Timekeeper { identity, replicas, timers, view }
+    }
+
+    /// Restores the metadata that an earlier incarnation wrote.
+    pub(crate) fn restore_metadata(&mut self, env: &mut Env, settings: Bytes) -> Result<(), DecodeError> {
+        let LocalMetadata { generations, timing, peers, quarantined, silent_since, election_timeout } =
+            LocalMetadata::decode(settings)?;
+        self.identity.silence.restore(silent_since);
+        (self.identity.generations, self.identity.quarantined) = (generations, quarantined);
+        if let Some(timing) = timing {
+            self.timekeeper().apply_timing(env, timing);
+        }
+        self.identity.election_timeout.recorded = election_timeout;
+        if let Some(timeout) = election_timeout {
+            self.timekeeper().set_election_timeout(env, timeout, timeout);
+        }
+        if self.view.addresses.is_empty() {
+            self.view.addresses = peers;
+        }
+        Ok(())
+    }
+}
+
+impl Timekeeper<'_> {
     /// Adopts and persists the timing that the cluster was created with, according to the catalog. The
     /// cluster's present election timeout is then adopted in steps, by `tick_election_timeout`.
     pub(crate) fn update_timing(&mut self, env: &mut Env, (timing, election_timeout): (Timing, Duration)) {
-        self.election_timeout.wanted = Some(election_timeout);
-        if self.timing != Some(timing) {
+        self.identity.election_timeout.wanted = Some(election_timeout);
+        if self.identity.timing != Some(timing) {
             self.apply_timing(env, timing);
-            self.persist_identity(env);
+            self.identity.persist(self.view, env);
         }
     }
 
@@ -96,7 +171,7 @@ impl MultiRaft {
     /// a shorter lease than another relies on. A node's own flags therefore count only when it bootstraps a
     /// cluster.
     fn apply_timing(&mut self, env: &mut Env, timing: Timing) {
-        self.timing = Some(timing);
+        self.identity.timing = Some(timing);
         let Timing { election_timeout, clock_drift_permille } = timing;
         let config = env.config_mut();
         if (config.election_timeout, config.clock_drift_permille) == (election_timeout, clock_drift_permille)
@@ -106,10 +181,10 @@ impl MultiRaft {
         (config.election_timeout, config.clock_drift_permille) = (election_timeout, clock_drift_permille);
         config.heartbeat_interval = config.heartbeat_interval.min(election_timeout / HEARTBEATS_MIN);
         let now = env.now();
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for replica in self.replicas.iter_mut() {
             replica.raft.set_timing(now, election_timeout, clock_drift_permille);
         }
-        self.update_timers(env);
+        self.timers.update_all(self.replicas, env);
         env.log(
             Level::Info,
             format!(

@@ -1,6 +1,6 @@
 //! How much of its snapshots and its log a starting node has loaded.
 
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, ReplicaState, Replicas};
 use base::{Duration, Time};
 use env::Env;
 use env::api::Level;
@@ -60,6 +60,30 @@ impl StartProgress {
     pub(crate) fn add(&mut self, bytes: usize) {
         self.loaded_bytes = self.total_bytes.min(self.loaded_bytes + bytes as u64);
     }
+
+    pub(crate) fn report(&mut self, replicas: &Replicas, is_loaded: bool, env: &mut Env) {
+        if env.now() < self.report_at {
+            return;
+        }
+        self.report_at = env.now() + REPORT_INTERVAL;
+        let (loaded, total) = (self.loaded_bytes, self.total_bytes);
+        if !is_loaded && replicas.states().iter().any(ReplicaState::is_starting) {
+            let percent = loaded * 100 / total.max(1);
+            env.log(
+                Level::Info,
+                format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20),
+            );
+        } else if env.config().value_cache.is_some() {
+            let late =
+                replicas.iter().filter(|it| it.is_slow_to_take_over(env.now()) && !it.values.is_stopped());
+            if let count @ 1.. = late.map(|it| it.unapplied_entries()).sum::<u64>() {
+                env.log(
+                    Level::Info,
+                    format!("catching up with writes to cold values: {count} log entries to apply"),
+                );
+            }
+        }
+    }
 }
 
 fn snapshot_bytes(group: &RecoveredGroup) -> u64 {
@@ -70,29 +94,5 @@ impl MultiRaft {
     /// The bytes that the starting node has loaded, and the total bytes that it must load.
     pub fn start_progress(&self) -> (u64, u64) {
         (self.start_progress.loaded_bytes, self.start_progress.total_bytes)
-    }
-
-    pub(crate) fn report_start_progress(&mut self, env: &mut Env) {
-        if env.now() < self.start_progress.report_at {
-            return;
-        }
-        self.start_progress.report_at = env.now() + REPORT_INTERVAL;
-        let (loaded, total) = self.start_progress();
-        if !self.shared.is_loaded && self.replicas.iter().any(|state| state.is_starting()) {
-            let percent = loaded * 100 / total.max(1);
-            env.log(
-                Level::Info,
-                format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20),
-            );
-        } else if env.config().value_cache.is_some() {
-            let late =
-                self.replicas().filter(|it| it.is_slow_to_take_over(env.now()) && !it.values.is_stopped());
-            if let count @ 1.. = late.map(|it| it.unapplied_entries()).sum::<u64>() {
-                env.log(
-                    Level::Info,
-                    format!("catching up with writes to cold values: {count} log entries to apply"),
-                );
-            }
-        }
     }
 }

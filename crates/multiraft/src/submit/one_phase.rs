@@ -76,7 +76,7 @@ impl MultiRaft {
     fn can_commit_parts(&self, env: &Env, parts: &Parts) -> bool {
         // A metered command might overdraw its allowance on one shard and succeed on the others.
         let is_metered = |part: &Vec<u8>| decode_op(&mut &part[..]).is_ok_and(|op| op.may_be_metered());
-        if self.shared.may_grant(env) && parts.values().any(is_metered) {
+        if self.shared.memory.may_grant(env) && parts.values().any(is_metered) {
             return false;
         }
         // During a database drop, the fence may be in one shard's log and not yet in another's.
@@ -90,8 +90,8 @@ impl MultiRaft {
 
     fn admit_parts(&mut self, io: &mut Io, parts: &Parts) -> bool {
         parts.iter().all(|(group, part)| {
-            self.free_memory(io);
-            let replica = self.replicas[group.0 as usize].active_mut();
+            self.evictor().free_memory(io);
+            let replica = self.replicas.get_mut(*group);
             let op = decode_op(&mut &part[..]).ok();
             replica.zip(op).is_some_and(|(replica, op)| {
                 replica.admission().admit(&mut self.shared.context(io), &op).is_ok()
@@ -105,9 +105,7 @@ impl MultiRaft {
         io.env.counters_mut().transactions.in_one_phase += 1;
         io.env.append_to_wal(storage::Op::AtomicMarker);
         for (group, part) in parts {
-            let replica = self.replicas[group.0 as usize]
-                .active_mut()
-                .expect("the caller has just checked the replica");
+            let replica = self.replicas.get_mut(*group).expect("the caller has just checked the replica");
             replica.write_and_persist(&mut self.shared.context(io), waiter, part);
         }
     }

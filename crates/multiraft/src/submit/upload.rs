@@ -8,8 +8,11 @@
 //! Invariants: nothing takes effect before the last write, so a failure until then is never `UNKNOWN`. Only a
 //! few pieces are in flight, so that other writes don't queue behind a large write.
 
-use crate::groups::MultiRaft;
+use crate::forward::Forwarder;
+use crate::groups::{MultiRaft, Replicas};
+use crate::peers::leaders::Leaders;
 use crate::replica::growth_of;
+use crate::shared::Context;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
@@ -138,6 +141,125 @@ impl Uploads {
         self.is_due = true;
         Some(transfer)
     }
+
+    fn begin_transfer(
+        &mut self,
+        cx: &mut Context,
+        waiter: Waiter,
+        purpose: Purpose,
+        senders: Vec<Sender>,
+    ) -> u64 {
+        base::mark!("a_large_write_is_uploaded");
+        let id = self.next_id(cx.env).number;
+        let oversized = senders.iter().find(|sender| sender.total_bytes() > UPLOAD_BYTES_MAX);
+        let oversized = oversized.map(|sender| (sender.group, sender.total_bytes()));
+        self.transfers
+            .insert(id, Transfer { waiter, purpose, senders, since: cx.env.now(), is_uploaded: false });
+        self.is_due = true;
+        if let Some((group, bytes)) = oversized {
+            self.fail_transfer(cx, id, group, too_large_to_upload(bytes));
+        }
+        id
+    }
+
+    /// The transfer and the position of the upload whose turn it is, among the uploads whose group
+    /// has room for another piece.
+    fn next_sender(&self, replicas: &Replicas, forwarders: &[Forwarder], now: Time) -> Option<(u64, usize)> {
+        let in_flight: usize = self.flows.values().map(|flow| flow.in_flight).sum();
+        let has_room = |group| {
+            let is_local = replicas.is_serving(group) && forwarders[group.0 as usize].is_empty();
+            let max = if is_local { LOCAL_PIECES_MAX } else { FORWARDED_PIECES_MAX };
+            let own = self.flow(group).in_flight;
+            own == 0 || (own < max && in_flight < PIECES_MAX)
+        };
+        let transfers = self.transfers.iter().filter(|(_, transfer)| !transfer.is_uploaded);
+        transfers
+            .flat_map(|(id, transfer)| {
+                let rank = transfer.rank(now);
+                transfer.senders.iter().enumerate().map(move |(at, sender)| ((*id, at), rank, sender))
+            })
+            .filter(|(_, _, sender)| sender.has_piece() && has_room(sender.group))
+            .min_by_key(|(_, rank, sender)| (*rank, sender.turn()))
+            .map(|(place, ..)| place)
+    }
+
+    /// Handles the outcome of the upload's piece that ends at offset `end`. Submits nothing, because the
+    /// requests that a former leader hands back must be forwarded first.
+    pub(crate) fn handle_piece_outcome(
+        &mut self,
+        cx: &mut Context,
+        group: GroupId,
+        (transfer, position, end): (u64, u32, u64),
+        outcome: Outcome,
+    ) {
+        self.is_due = true;
+        let flow = self.flows.entry(group).or_default();
+        flow.in_flight -= 1;
+        let Some(sender) =
+            self.transfers.get_mut(&transfer).map(|transfer| &mut transfer.senders[position as usize])
+        else {
+            return;
+        };
+        let received = match outcome {
+            Outcome::Done(reply) => <[u8; 8]>::try_from(&reply[..]).ok().map(u64::from_le_bytes),
+            Outcome::Rejected(error) if !error.is_retryable() && !error.is_no_quorum() => {
+                return self.fail_transfer(cx, transfer, group, error);
+            }
+            _ => None,
+        };
+        if sender.handle_reply(end as usize, received.map(|bytes| bytes as usize)) {
+            flow.progress_at = cx.env.now();
+        }
+    }
+
+    /// Passes the outcome of an uploaded operation to its waiter.
+    pub(crate) fn handle_upload_outcome(
+        &mut self,
+        cx: &mut Context,
+        group: GroupId,
+        id: u64,
+        outcome: Outcome,
+    ) {
+        let outcome = match outcome {
+            Outcome::Done(reply) if reply == UPLOAD_LOST => Outcome::Rejected(RequestError::Other(reply)),
+            outcome => outcome,
+        };
+        // Executing the operation has already removed the upload from the shard.
+        let is_executed = matches!(outcome, Outcome::Done(_));
+        let transfer = if is_executed { self.transfers.remove(&id) } else { self.discard(id) };
+        let Some(Transfer { waiter, senders, .. }) = transfer else { return };
+        cx.shared.observers.record_slow_upload(cx.env, waiter, senders[0].body());
+        cx.complete(group, waiter, outcome);
+    }
+
+    /// The shard and the error if a transfer must fail. Without a majority, a transfer fails at once like any
+    /// other write, unless a shard has taken some pieces: a brief outage shouldn't waste that progress.
+    fn failure_of(
+        &self,
+        leaders: Leaders<'_>,
+        env: &Env,
+        transfer: &Transfer,
+    ) -> Option<(GroupId, RequestError)> {
+        let has_progressed = transfer.senders.iter().any(Sender::has_progressed);
+        transfer.senders.iter().filter(|sender| !sender.has_arrived()).find_map(
+            |&Sender { group, .. }| {
+                let progress_at = transfer.since.max(self.flow(group).progress_at);
+                let is_late = env.now().since(progress_at) >= env.config().request_timeout;
+                if leaders.lacks_majority(env, group) && (is_late || !has_progressed) {
+                    Some((group, RequestError::NoQuorum(group)))
+                } else {
+                    is_late.then_some((group, RequestError::TimedOut))
+                }
+            },
+        )
+    }
+
+    fn fail_transfer(&mut self, cx: &mut Context, id: u64, group: GroupId, error: RequestError) {
+        if let Some(transfer) = self.discard(id) {
+            base::mark!("an_upload_fails");
+            cx.complete(group, transfer.waiter, Outcome::Rejected(error));
+        }
+    }
 }
 
 impl MultiRaft {
@@ -187,7 +309,12 @@ impl MultiRaft {
         let (id, grows) = (self.uploads.next_id(io.env), growth_of(op).is_some());
         let sender = Sender::new(group, id, Bytes::new(), encoded.into(), grows);
         let persistent = persistent || matches!(waiter, Waiter::Requeue(_));
-        self.begin_transfer(io, waiter, Purpose::Execute { persistent }, vec![sender]);
+        self.uploads.begin_transfer(
+            &mut self.shared.context(io),
+            waiter,
+            Purpose::Execute { persistent },
+            vec![sender],
+        );
         true
     }
 
@@ -215,7 +342,12 @@ impl MultiRaft {
         }
         let execution_time = execution_time(&senders);
         Some(UploadedParts {
-            transfer: self.begin_transfer(io, waiter, Purpose::Prepare { holds_locks }, senders),
+            transfer: self.uploads.begin_transfer(
+                &mut self.shared.context(io),
+                waiter,
+                Purpose::Prepare { holds_locks },
+                senders,
+            ),
             execution_time,
         })
     }
@@ -223,21 +355,6 @@ impl MultiRaft {
     /// Drops a transaction's uploads when it has ended. A Prepare that still arrives is rejected.
     pub fn discard_parts(&mut self, parts: UploadedParts) {
         self.uploads.discard(parts.transfer);
-    }
-
-    fn begin_transfer(&mut self, io: &mut Io, waiter: Waiter, purpose: Purpose, senders: Vec<Sender>) -> u64 {
-        base::mark!("a_large_write_is_uploaded");
-        let id = self.uploads.next_id(io.env).number;
-        let oversized = senders.iter().find(|sender| sender.total_bytes() > UPLOAD_BYTES_MAX);
-        let oversized = oversized.map(|sender| (sender.group, sender.total_bytes()));
-        self.uploads
-            .transfers
-            .insert(id, Transfer { waiter, purpose, senders, since: io.env.now(), is_uploaded: false });
-        self.uploads.is_due = true;
-        if let Some((group, bytes)) = oversized {
-            self.fail_transfer(io, id, group, too_large_to_upload(bytes));
-        }
-        id
     }
 
     /// Submits the writes that are due: discards, the last steps of complete transfers, and upload pieces.
@@ -255,31 +372,11 @@ impl MultiRaft {
         for id in complete.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.finish_uploading(io, id);
         }
-        while let Some((transfer, position)) = self.next_sender(io.env.now()) {
+        while let Some((transfer, position)) =
+            self.uploads.next_sender(&self.replicas, &self.forwarders, io.env.now())
+        {
             self.send_piece(io, transfer, position);
         }
-    }
-
-    /// The transfer and the position of the upload whose turn it is, among the uploads whose group
-    /// has room for another piece.
-    fn next_sender(&self, now: Time) -> Option<(u64, usize)> {
-        let in_flight: usize = self.uploads.flows.values().map(|flow| flow.in_flight).sum();
-        let has_room = |group| {
-            let is_local = self.replica(group).is_some_and(|replica| replica.is_serving());
-            let max =
-                if is_local && !self.is_forwarding(group) { LOCAL_PIECES_MAX } else { FORWARDED_PIECES_MAX };
-            let own = self.uploads.flow(group).in_flight;
-            own == 0 || (own < max && in_flight < PIECES_MAX)
-        };
-        let transfers = self.uploads.transfers.iter().filter(|(_, transfer)| !transfer.is_uploaded);
-        transfers
-            .flat_map(|(id, transfer)| {
-                let rank = transfer.rank(now);
-                transfer.senders.iter().enumerate().map(move |(at, sender)| ((*id, at), rank, sender))
-            })
-            .filter(|(_, _, sender)| sender.has_piece() && has_room(sender.group))
-            .min_by_key(|(_, rank, sender)| (*rank, sender.turn()))
-            .map(|(place, ..)| place)
     }
 
     fn send_piece(&mut self, io: &mut Io, transfer: u64, position: usize) {
@@ -319,65 +416,10 @@ impl MultiRaft {
         }
     }
 
-    /// Handles the outcome of the upload's piece that ends at offset `end`. Submits nothing, because the
-    /// requests that a former leader hands back must be forwarded first.
-    pub(crate) fn handle_piece_outcome(
-        &mut self,
-        io: &mut Io,
-        group: GroupId,
-        (transfer, position, end): (u64, u32, u64),
-        outcome: Outcome,
-    ) {
-        self.uploads.is_due = true;
-        let flow = self.uploads.flows.entry(group).or_default();
-        flow.in_flight -= 1;
-        let Some(sender) = self
-            .uploads
-            .transfers
-            .get_mut(&transfer)
-            .map(|transfer| &mut transfer.senders[position as usize])
-        else {
-            return;
-        };
-        let received = match outcome {
-            Outcome::Done(reply) => <[u8; 8]>::try_from(&reply[..]).ok().map(u64::from_le_bytes),
-            Outcome::Rejected(error) if !error.is_retryable() && !error.is_no_quorum() => {
-                return self.fail_transfer(io, transfer, group, error);
-            }
-            _ => None,
-        };
-        if sender.handle_reply(end as usize, received.map(|bytes| bytes as usize)) {
-            flow.progress_at = io.env.now();
-        }
-    }
-
-    /// Passes the outcome of an uploaded operation to its waiter.
-    pub(crate) fn handle_upload_outcome(&mut self, io: &mut Io, group: GroupId, id: u64, outcome: Outcome) {
-        let outcome = match outcome {
-            Outcome::Done(reply) if reply == UPLOAD_LOST => Outcome::Rejected(RequestError::Other(reply)),
-            outcome => outcome,
-        };
-        // Executing the operation has already removed the upload from the shard.
-        let is_executed = matches!(outcome, Outcome::Done(_));
-        let transfer =
-            if is_executed { self.uploads.transfers.remove(&id) } else { self.uploads.discard(id) };
-        let Some(Transfer { waiter, senders, .. }) = transfer else { return };
-        if let Waiter::Client(ticket) | Waiter::Exec(ticket) = waiter
-            && io
-                .env
-                .config()
-                .slow_log_threshold
-                .is_some_and(|slow| io.env.now().since(ticket.since()) >= slow)
-        {
-            self.shared.slow_ops.push((ticket, senders[0].body().clone(), Vec::new()));
-        }
-        self.shared.context(io).complete(group, waiter, outcome);
-    }
-
     /// Resumes the uploads that have lost a piece, and fails the uploads that make no progress.
     pub(crate) fn tick_uploads(&mut self, io: &mut Io) {
-        for group in self.due_groups() {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+        for group in self.ticks.due() {
+            let Some(replica) = self.replicas.get_mut(group) else { continue };
             replica.drop_abandoned_uploads(&mut self.shared.context(io));
         }
         for transfer in self.uploads.transfers.values_mut().filter(|transfer| !transfer.is_uploaded) {
@@ -389,34 +431,13 @@ impl MultiRaft {
             .transfers
             .iter()
             .filter(|(_, transfer)| !transfer.is_uploaded && !io.env.just_resumed());
-        let failed: Vec<_> =
-            transfers.filter_map(|(id, transfer)| Some((*id, self.failure_of(io.env, transfer)?))).collect();
+        let failed: Vec<_> = transfers
+            .filter_map(|(id, transfer)| {
+                Some((*id, self.uploads.failure_of(self.leaders(), io.env, transfer)?))
+            })
+            .collect();
         for (id, (group, error)) in failed {
-            self.fail_transfer(io, id, group, error);
-        }
-    }
-
-    /// The shard and the error if a transfer must fail. Without a majority, a transfer fails at once like any
-    /// other write, unless a shard has taken some pieces: a brief outage shouldn't waste that progress.
-    fn failure_of(&self, env: &Env, transfer: &Transfer) -> Option<(GroupId, RequestError)> {
-        let has_progressed = transfer.senders.iter().any(Sender::has_progressed);
-        transfer.senders.iter().filter(|sender| !sender.has_arrived()).find_map(
-            |&Sender { group, .. }| {
-                let progress_at = transfer.since.max(self.uploads.flow(group).progress_at);
-                let is_late = env.now().since(progress_at) >= env.config().request_timeout;
-                if self.lacks_majority(env, group) && (is_late || !has_progressed) {
-                    Some((group, RequestError::NoQuorum(group)))
-                } else {
-                    is_late.then_some((group, RequestError::TimedOut))
-                }
-            },
-        )
-    }
-
-    fn fail_transfer(&mut self, io: &mut Io, id: u64, group: GroupId, error: RequestError) {
-        if let Some(transfer) = self.uploads.discard(id) {
-            base::mark!("an_upload_fails");
-            self.shared.context(io).complete(group, transfer.waiter, Outcome::Rejected(error));
+            self.uploads.fail_transfer(&mut self.shared.context(io), id, group, error);
         }
     }
 }

@@ -4,8 +4,10 @@
 //! few idle groups in turn. So if a reason to wake a group is missing here, the group's periodic work is only
 //! delayed.
 
+use super::Ticks;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
+use crate::service::Service;
 use crate::shared::Shared;
 use base::{Duration, GroupId, Index, NodeId, ReplicaId, Term, Time};
 use env::Env;
@@ -34,11 +36,11 @@ pub(crate) struct Position(Index, Index, Term, Option<ReplicaId>);
 impl MultiRaft {
     /// Chooses the groups of this tick. This must be the tick's first step.
     pub fn plan_tick(&mut self, env: &Env) {
-        if self.ticks.agenda.peers.iter().copied().ne(env.active_peers()) || self.is_troubled(env) {
+        if self.ticks.agenda.peers.iter().copied().ne(env.active_peers()) || self.service().is_troubled(env) {
             self.ticks.agenda.peers = env.active_peers().collect();
             self.wake_all();
         }
-        let (agenda, now, count) = (&mut self.ticks.agenda, env.now(), self.replicas.len());
+        let (agenda, now, count) = (&mut self.ticks.agenda, env.now(), self.replicas.states().len());
         agenda.awake_until.retain(|_, until| now < *until);
         self.shared.woken.retain(|group| {
             agenda.awake_until.insert(group, now + AWAKE_TIME);
@@ -47,12 +49,14 @@ impl MultiRaft {
         let idle = agenda.next_idle..agenda.next_idle + env.config().idle_groups_per_tick.min(count);
         agenda.next_idle = idle.end % count.max(1);
         let mut due: Vec<GroupId> = idle.map(|index| GroupId((index % count) as u32)).collect();
-        due.extend(agenda.awake_until.keys().chain(&self.busy_forwarders).chain(&self.shared.leaderless));
+        due.extend(
+            agenda.awake_until.keys().chain(&self.busy_forwarders).chain(self.shared.leaders.leaderless()),
+        );
         due.retain(|group| (group.0 as usize) < count);
         due.sort_unstable();
         due.dedup();
         for &group in &due {
-            let state = &mut self.replicas[group.0 as usize];
+            let state = &mut self.replicas[group];
             let is_loading = matches!(state, ReplicaState::Loading(_));
             let has_work = state.active_mut().is_some_and(|replica| {
                 let is_busy = replica.is_busy();
@@ -69,13 +73,7 @@ impl MultiRaft {
             }
         }
         agenda.due = due.into();
-        self.count_memory();
-    }
-
-    /// The groups of the current tick, in order.
-    pub(crate) fn due_groups(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
-        let due = Arc::clone(&self.ticks.agenda.due);
-        (0..due.len()).map(move |at| due[at])
+        self.accounting().count();
     }
 
     /// The active replicas of the current tick's groups.
@@ -90,9 +88,19 @@ impl MultiRaft {
 
     /// Wakes all groups, after a change that concerns every group.
     pub(crate) fn wake_all(&mut self) {
-        (0..self.replicas.len()).for_each(|index| self.shared.wake(GroupId(index as u32)));
+        self.replicas.groups().for_each(|group| self.shared.wake(group));
     }
+}
 
+impl Ticks {
+    /// The groups of the current tick, in order.
+    pub(crate) fn due(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
+        let due = Arc::clone(&self.agenda.due);
+        (0..due.len()).map(move |at| due[at])
+    }
+}
+
+impl Service<'_> {
     /// Whether this node has a problem on which every local leader may have to act.
     fn is_troubled(&self, env: &Env) -> bool {
         self.is_stopping()

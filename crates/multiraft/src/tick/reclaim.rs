@@ -1,8 +1,10 @@
 //! Frees memory that no replica needs: deleted data, and the log caches of idle groups.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use super::Ticks;
+use crate::groups::{MultiRaft, Replicas};
 use crate::per_group::entry;
 use crate::replica::Replica;
+use crate::shared::Shared;
 use base::{Duration, GroupId, Index, Time};
 use env::Env;
 use env::api::Effect;
@@ -29,16 +31,18 @@ impl MultiRaft {
     /// MEMORY PURGE: frees at once the memory that ticks would free, and has the driver return it to the
     /// system.
     pub fn purge_memory(&mut self, env: &mut Env) {
-        self.free_deleted((0..self.replicas.len() as u32).map(GroupId), STEPS_PER_PURGE);
-        self.replicas.iter_mut().filter_map(ReplicaState::active_mut).for_each(release_log_cache);
+        self.replicas.free_deleted(&mut self.shared, self.replicas.groups(), STEPS_PER_PURGE);
+        self.replicas.iter_mut().for_each(release_log_cache);
         env.emit(Effect::PurgeMemory);
     }
+}
 
-    pub(super) fn tick_reclaim(&mut self, now: Time) {
-        self.free_deleted(self.due_groups(), STEPS_PER_TICK);
-        for group in self.due_groups() {
-            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
-            let (last, since) = entry(&mut self.ticks.idle_logs.last_indexes, group);
+impl Ticks {
+    pub(super) fn reclaim(&mut self, replicas: &mut Replicas, shared: &mut Shared, now: Time) {
+        replicas.free_deleted(shared, self.due(), STEPS_PER_TICK);
+        for group in self.due() {
+            let Some(replica) = replicas.get_mut(group) else { continue };
+            let (last, since) = entry(&mut self.idle_logs.last_indexes, group);
             if *last != replica.raft.last_index() {
                 (*last, *since) = (replica.raft.last_index(), now);
             } else if now.since(*since) >= IDLE_AFTER {
@@ -46,14 +50,17 @@ impl MultiRaft {
             }
         }
     }
+}
 
-    fn free_deleted(&mut self, groups: impl Iterator<Item = GroupId>, mut steps: usize) {
+impl Replicas {
+    fn free_deleted(&mut self, shared: &mut Shared, groups: impl Iterator<Item = GroupId>, mut steps: usize) {
         for group in groups {
-            let replica = self.replicas[group.0 as usize].active_mut();
-            let Some(keyspace) = replica.and_then(|replica| replica.machine.keyspace_mut()) else { continue };
+            let Some(keyspace) = self.get_mut(group).and_then(|it| it.machine.keyspace_mut()) else {
+                continue;
+            };
             while steps > 0 && keyspace.reclaim(STEP_ENTRIES) {
                 steps -= 1;
-                self.shared.wake(group);
+                shared.wake(group);
             }
         }
     }

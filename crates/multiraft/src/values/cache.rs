@@ -4,8 +4,7 @@
 //! While too many victims wait for their spill, no replica applies an entry or loads a chunk.
 
 use super::entries::Wait;
-use super::{Purpose, Values, open_file};
-use crate::groups::MultiRaft;
+use super::{ColdValues, Purpose, Values, open_file};
 use crate::per_group::Totals;
 use base::value_file::ValueFile;
 use base::{Duration, GroupId, Time};
@@ -27,7 +26,7 @@ const RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     kept: Totals,
-    leaving: Totals,
+
     /// The groups whose sizes may have changed since they were counted.
     touched: BTreeSet<GroupId>,
     /// The group in which the search for victims continues.
@@ -40,6 +39,12 @@ pub(super) struct Cache {
     /// load to end.
     loading_bytes: u64,
     awaiting_loads: BTreeSet<GroupId>,
+}
+
+/// The victims that are still in memory, because they wait for their spill.
+#[derive(Debug, Default)]
+pub(crate) struct Spills {
+    leaving: Totals,
     /// While spills fail, the time of the next attempt.
     retry_at: Option<Time>,
 }
@@ -52,8 +57,8 @@ impl Values {
 
     /// Whether a group must add no values for now, because too many victims wait for their spill. If so, the
     /// group is resumed later.
-    pub(crate) fn await_spills(&mut self, env: &Env, group: GroupId) -> bool {
-        let lags = env.config().value_cache.is_some_and(|settings| self.cache.lags(settings));
+    pub(crate) fn await_spills(&mut self, env: &Env, spills: &Spills, group: GroupId) -> bool {
+        let lags = env.config().value_cache.is_some_and(|settings| spills.lags(settings));
         self.cache.waiting.extend(lags.then_some(group));
         lags
     }
@@ -78,14 +83,14 @@ impl Values {
         self.cache.loading_bytes -= bytes;
         self.cache.waiting.append(&mut self.cache.awaiting_loads);
     }
-
-    /// The size of the victims that stay in memory because spills fail.
-    pub(super) fn unspillable_bytes(&self) -> u64 {
-        self.cache.retry_at.map_or(0, |_| self.cache.leaving.sum())
-    }
 }
 
-impl Cache {
+impl Spills {
+    /// The size of the victims that stay in memory because spills fail.
+    pub(crate) fn unspillable_bytes(&self) -> u64 {
+        self.retry_at.map_or(0, |_| self.leaving.sum())
+    }
+
     /// Whether too many victims wait for their spill. Spills that fail hold up nothing, because deletions
     /// must go on.
     fn lags(&self, settings: ValueCache) -> bool {
@@ -109,11 +114,11 @@ impl Cache {
     }
 }
 
-impl MultiRaft {
+impl ColdValues<'_> {
     /// Drops and spills the values that exceed the cache's size, and resumes the groups that have waited for
     /// that.
     #[inline]
-    pub(crate) fn flush_values(&mut self, io: &mut Io) {
+    pub(crate) fn flush(&mut self, io: &mut Io) {
         let Some(settings) = io.env.config().value_cache else { return };
         self.shared.values.reads.release_shares(io.replies);
         self.shared.values.start_queued_reads(io.env);
@@ -123,10 +128,10 @@ impl MultiRaft {
         if self.shared.values.cache.kept.sum() > settings.bytes {
             self.choose_victims(io.env, settings.bytes - (settings.bytes / 32).min(HEADROOM_BYTES_MAX));
         }
-        if !self.shared.values.cache.lags(settings) {
+        if !self.shared.memory.spills.lags(settings) {
             for group in std::mem::take(&mut self.shared.values.cache.waiting) {
-                self.resume_snapshot_loader(io.env, group);
-                let replica = self.replicas[group.0 as usize].active_mut();
+                self.replicas.resume_snapshot_loader(self.shared, io.env, group);
+                let replica = self.replicas.get_mut(group);
                 if let Some(replica) = replica.filter(|it| it.values.wait == Some(Wait::Room)) {
                     replica.resume_apply(&mut self.shared.context(io));
                 }
@@ -137,17 +142,16 @@ impl MultiRaft {
     /// Chooses values to leave memory until `target_bytes` remain. The rounds are bounded, since pinned
     /// values never leave.
     fn choose_victims(&mut self, env: &mut Env, target_bytes: u64) {
-        for _ in 0..self.replicas.len() * (ROUNDS_SURVIVED_MAX + 2) {
+        for _ in 0..self.replicas.states().len() * (ROUNDS_SURVIVED_MAX + 2) {
             let cache = &mut self.shared.values.cache;
             let (group, excess) = (GroupId(cache.hand as u32), cache.kept.sum().saturating_sub(target_bytes));
             if excess == 0 {
                 return;
             }
             let has_values = cache.kept.of(group) > 0;
-            if !has_values
-                || !self.replicas[cache.hand].keyspace_mut().is_some_and(|it| it.choose_victims(excess))
+            if !has_values || !self.replicas[group].keyspace_mut().is_some_and(|it| it.choose_victims(excess))
             {
-                cache.hand = (cache.hand + 1) % self.replicas.len();
+                cache.hand = (cache.hand + 1) % self.replicas.states().len();
             }
             if has_values {
                 self.count_and_spill(env, group);
@@ -156,14 +160,15 @@ impl MultiRaft {
     }
 
     fn count_and_spill(&mut self, env: &mut Env, group: GroupId) {
-        let (values, mut sizes) = (&mut self.shared.values, ValueSizes::default());
-        if let Some(keyspace) = self.replicas[group.0 as usize].keyspace_mut() {
+        let (values, spills) = (&mut self.shared.values, &mut self.shared.memory.spills);
+        let mut sizes = ValueSizes::default();
+        if let Some(keyspace) = self.replicas[group].keyspace_mut() {
             keyspace.track_changed_values();
-            if values.cache.retry_at.is_none_or(|at| at <= env.now()) {
+            if spills.retry_at.is_none_or(|at| at <= env.now()) {
                 // Don't spill into the disk's reserve, which is for the deletions and snapshots that free the
                 // spill files.
                 if env.disk().uses_reserve() && keyspace.value_sizes().leaving_bytes > 0 {
-                    values.cache.record_result(env, Err("the disk is full".into()));
+                    spills.record_result(env, Err("the disk is full".into()));
                 } else if let Some(spill) = keyspace.begin_spill() {
                     values.start(env, group, Purpose::Spill, ValueTask::Spill(spill));
                 } else if keyspace.needs_spill_file() && values.cache.opening.insert(group) {
@@ -175,7 +180,7 @@ impl MultiRaft {
             sizes = keyspace.value_sizes();
         }
         values.cache.kept.set(group, sizes.kept_bytes);
-        values.cache.leaving.set(group, sizes.leaving_bytes);
+        spills.leaving.set(group, sizes.leaving_bytes);
         self.shared.memory.uncounted.insert(group);
         if sizes.leaving_bytes > 0 {
             self.shared.wake(group);
@@ -190,18 +195,18 @@ impl MultiRaft {
     ) {
         self.shared.values.cache.opening.remove(&group);
         self.shared.values.touch(group);
-        match (file, self.replicas[group.0 as usize].keyspace_mut()) {
+        match (file, self.replicas[group].keyspace_mut()) {
             (Ok(file), Some(keyspace)) => keyspace.add_spill_file(file),
             (Ok(_), None) => {}
-            (Err(error), _) => self.shared.values.cache.record_result(io.env, Err(error.to_string())),
+            (Err(error), _) => self.shared.memory.spills.record_result(io.env, Err(error.to_string())),
         }
     }
 
     pub(super) fn handle_spilled(&mut self, io: &mut Io, group: GroupId, spill: Spill) {
         let result = spill.result().map(|bytes| io.env.counters_mut().values.written_bytes += bytes);
-        self.shared.values.cache.record_result(io.env, result);
+        self.shared.memory.spills.record_result(io.env, result);
         self.shared.values.touch(group);
-        if let Some(keyspace) = self.replicas[group.0 as usize].keyspace_mut() {
+        if let Some(keyspace) = self.replicas[group].keyspace_mut() {
             keyspace.finish_spill(spill);
         }
     }

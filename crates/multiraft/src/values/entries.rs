@@ -82,7 +82,7 @@ impl ValueLoader<'_> {
 
     fn prepare_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
         let before = self.values.wait.take();
-        if before.is_none() && cx.shared.values.await_spills(cx.env, self.group) {
+        if before.is_none() && cx.shared.values.await_spills(cx.env, &cx.shared.memory.spills, self.group) {
             base::mark!("entry_waits_for_spills");
             self.values.wait = Some(Wait::Room);
             return true;
@@ -176,7 +176,7 @@ impl ValueLoader<'_> {
             && cx.env.now() >= self.values.index_retry_at
             && let Some(load) = keyspace.next_indexed_load()
         {
-            if !cx.shared.lacks_index_memory(cx.env) {
+            if !cx.shared.memory.lacks_index_memory(cx.env) {
                 return self.start_load(cx, None, load);
             }
             self.values.index_retry_at = cx.env.now() + RETRY;

@@ -19,21 +19,20 @@ impl Admission<'_> {
             return Ok(());
         };
         let values = &cx.shared.values;
-        let is_unspillable = cx.env.disk().lacks_space()
-            && cx
-                .env
-                .config()
-                .value_cache
-                .is_some_and(|it| values.unspillable_bytes() > it.bytes.max(it.queue_bytes));
+        let is_unspillable =
+            cx.env.disk().lacks_space()
+                && cx.env.config().value_cache.is_some_and(|it| {
+                    cx.shared.memory.spills.unspillable_bytes() > it.bytes.max(it.queue_bytes)
+                });
         let mut full = values.cached_nodes.keys().copied().filter(|node| {
-            cx.shared.health_of(cx.env, *node).memory_full()
+            cx.shared.memory.health_of(cx.env, *node).memory_full()
                 && self.raft.membership().on_node(*node).is_some()
         });
         if !is_unspillable && full.clone().next().is_none() {
             return Ok(());
         }
         let (changes, fixes) = effects_on_values(keyspace, op);
-        match full.find(|node| fixes || changes && cx.shared.health_of(cx.env, *node).disk_full) {
+        match full.find(|node| fixes || changes && cx.shared.memory.health_of(cx.env, *node).disk_full) {
             Some(node) if fixes || node != cx.env.me() => Err(cx.shared.memory.limit_error(node)),
             Some(_) => Err(RequestError::LeaderDiskFull),
             None if changes && is_unspillable => Err(RequestError::LeaderDiskFull),
@@ -53,21 +52,24 @@ impl MultiRaft {
     ) -> Option<String> {
         let mut here = 0;
         // The other indexes may not have loaded their values yet.
-        for of in BTreeSet::from_iter(self.parsed_definitions().map(|it| it.database).chain([database])) {
-            let covers = |key: &[u8]| of == database && covers(key) || self.is_indexed(of, key);
-            let shards = self.replicas().filter(|it| self.has_value_caches() && it.is_shard());
+        for of in
+            BTreeSet::from_iter(self.indexing.parsed_definitions().map(|it| it.database).chain([database]))
+        {
+            let covers = |key: &[u8]| of == database && covers(key) || self.indexing.is_indexed(of, key);
+            let shards = self.replicas.iter().filter(|it| self.has_value_caches() && it.is_shard());
             for keyspace in shards.filter_map(|it| it.machine.keyspace()) {
                 here += keyspace.estimate_indexed_bytes(of, covers, env.rng());
             }
         }
         let used = self.shared.memory.used.max(1);
-        let peers = self.usage_reports.of_peers(env.me()).map(|(node, it)| (node, it.used_bytes(), it.cache));
-        [(env.me(), used, self.cache_usage(env))].into_iter().chain(peers).find_map(|(node, full, cache)| {
+        let peers =
+            self.shared.memory.reports.of_peers(env.me()).map(|(node, it)| (node, it.used_bytes(), it.cache));
+        [(env.me(), used, self.memory_view().cache_usage(env))].into_iter().chain(peers).find_map(|(node, full, cache)| {
             // Without a cache, the values are in memory already.
             let cache = cache?;
             let needed = (here as f64 * full as f64 / used as f64) as u64;
             // Heartbeats are more recent than reports.
-            let room = self.health_of(env, node).memory_free.unwrap_or(cache.room_bytes);
+            let room = self.shared.memory.health_of(env, node).memory_free.unwrap_or(cache.room_bytes);
             (needed > room).then(|| format!(
                 "OOM the keys of an index stay in memory: these need about {needed} bytes on node {node}, which has room \
                  for {room}. Use a narrower PREFIX, a smaller value cache, or more memory"

@@ -1,11 +1,11 @@
 //! The limits of a node with a value cache. A memory cap counts the data that is fixed in memory, and the
 //! cache's size. The disk must have room for the next snapshot, and an entry's values must fit into memory.
 
-use super::Values;
-use crate::groups::{MultiRaft, ReplicaState};
+use super::{ColdValues, Values};
+use crate::groups::{MultiRaft, Replicas};
+use crate::memory::{Memory, MemoryView};
 use crate::replica::admission::Admission;
 use crate::replica::is_shard;
-use crate::shared::Shared;
 use crate::snapshot::spilled_bytes;
 use base::{DatabaseId, Duration};
 use command::Spec;
@@ -69,18 +69,34 @@ impl Values {
     }
 }
 
-impl Shared {
+impl Memory {
     /// The size of the data that can't leave memory.
     fn fixed_bytes(&self) -> u64 {
-        self.memory.used.saturating_sub(self.memory.movable.sum())
+        self.used.saturating_sub(self.movable.sum())
     }
 
     /// The bytes that count against the limit of a memory cap.
     pub(crate) fn capped_bytes(&self, env: &Env) -> u64 {
         let cached =
-            env.config().value_cache.map_or(0, |it| it.bytes.saturating_add(self.values.unspillable_bytes()));
-        self.fixed_bytes().saturating_sub(self.memory.split_off.sum()).saturating_add(cached)
-            + self.memory.retained_bytes
+            env.config().value_cache.map_or(0, |it| it.bytes.saturating_add(self.spills.unspillable_bytes()));
+        self.fixed_bytes().saturating_sub(self.split_off.sum()).saturating_add(cached) + self.retained_bytes
+    }
+
+    /// The full size of the data that a node with a value cache may hold, assuming that further data
+    /// resembles the cluster's present data.
+    pub(crate) fn capacity_with_cache(&self, env: &Env, own: CacheUsage) -> u64 {
+        let used = self.used;
+        let peers = self.reports.of_peers(env.me()).map(|(_, it)| (it.used_bytes(), it.cache));
+        let telling = Vec::from_iter(peers.chain([(used, Some(own))]).filter(|it| it.0 > own.room_bytes / 8));
+        let cached = telling.iter().filter_map(|(full, cache)| Some((*full, cache.as_ref()?.fixed_bytes)));
+        let more = match cached.max() {
+            Some((full, fixed)) => (own.room_bytes as f64 * full as f64 / fixed.max(1) as f64) as u64,
+            None if telling.is_empty() => {
+                own.room_bytes.max(env.system_stats().disk_free_bytes.unwrap_or(0) / 2)
+            }
+            None => own.room_bytes,
+        };
+        used.saturating_add(more).min(u64::MAX >> 16)
     }
 }
 
@@ -118,10 +134,12 @@ impl MultiRaft {
     pub fn loaded_bytes_max(&self) -> u64 {
         self.shared.values.loaded_bytes_max()
     }
+}
 
+impl MemoryView<'_> {
     /// The size of a key's value, if that is cold in a local replica.
     pub fn cold_bytes(&self, database: DatabaseId, key: &[u8]) -> Option<u64> {
-        self.replica(self.view.group_of(database, key))?.machine.keyspace()?.cold_bytes(database, key)
+        self.replicas.get(self.view.group_of(database, key))?.machine.keyspace()?.cold_bytes(database, key)
     }
 
     /// The size of the values that a write may have to load, as far as the local replicas tell.
@@ -136,11 +154,25 @@ impl MultiRaft {
         }
     }
 
+    /// The usage of this node's value cache, as reported to its peers. `None` if the node has no value cache.
+    pub(crate) fn cache_usage(&self, env: &Env) -> Option<CacheUsage> {
+        // Without a cap, data may take half of the memory that the cache leaves.
+        let cache_bytes = env.config().value_cache?.bytes;
+        let of_machine = self.replicas.machine_share_bytes(env).map(|half| half + cache_bytes / 2);
+        let memory_bytes = env.config().data_bytes_max().or(of_machine).unwrap_or(u64::MAX);
+        let room_bytes = memory_bytes.saturating_sub(self.memory.capped_bytes(env));
+        let loaded_bytes_max =
+            LOADED_BYTES_MAX.min(env.config().memory_cap_bytes.unwrap_or(u64::MAX) / LOADS_PER_CAP);
+        Some(CacheUsage { fixed_bytes: self.memory.fixed_bytes(), room_bytes, loaded_bytes_max })
+    }
+}
+
+impl Replicas {
     /// The state of this node's value cache, if it has one.
     pub fn value_stats(&self, env: &Env) -> Option<ValueStats> {
         let (cache_bytes, counters) = (env.config().value_cache?.bytes, env.counters().values.clone());
         let mut stats = ValueStats { cache_bytes, counters, ..ValueStats::default() };
-        for replica in self.replicas() {
+        for replica in self.iter() {
             let Some(keyspace) = replica.machine.keyspace() else { continue };
             let (sizes, [hits, misses]) = (keyspace.value_sizes(), keyspace.value_reads());
             stats.sizes += sizes;
@@ -151,36 +183,9 @@ impl MultiRaft {
         }
         Some(stats)
     }
+}
 
-    /// The usage of this node's value cache, as reported to its peers. `None` if the node has no value cache.
-    pub(crate) fn cache_usage(&self, env: &Env) -> Option<CacheUsage> {
-        // Without a cap, data may take half of the memory that the cache leaves.
-        let cache_bytes = env.config().value_cache?.bytes;
-        let of_machine = self.machine_share_bytes(env).map(|half| half + cache_bytes / 2);
-        let memory_bytes = env.config().data_bytes_max().or(of_machine).unwrap_or(u64::MAX);
-        let room_bytes = memory_bytes.saturating_sub(self.shared.capped_bytes(env));
-        let loaded_bytes_max =
-            LOADED_BYTES_MAX.min(env.config().memory_cap_bytes.unwrap_or(u64::MAX) / LOADS_PER_CAP);
-        Some(CacheUsage { fixed_bytes: self.shared.fixed_bytes(), room_bytes, loaded_bytes_max })
-    }
-
-    /// The full size of the data that a node with a value cache may hold, assuming that further data
-    /// resembles the cluster's present data.
-    pub(crate) fn capacity_with_cache(&self, env: &Env, own: CacheUsage) -> u64 {
-        let used = self.shared.memory.used;
-        let peers = self.usage_reports.of_peers(env.me()).map(|(_, it)| (it.used_bytes(), it.cache));
-        let telling = Vec::from_iter(peers.chain([(used, Some(own))]).filter(|it| it.0 > own.room_bytes / 8));
-        let cached = telling.iter().filter_map(|(full, cache)| Some((*full, cache.as_ref()?.fixed_bytes)));
-        let more = match cached.max() {
-            Some((full, fixed)) => (own.room_bytes as f64 * full as f64 / fixed.max(1) as f64) as u64,
-            None if telling.is_empty() => {
-                own.room_bytes.max(env.system_stats().disk_free_bytes.unwrap_or(0) / 2)
-            }
-            None => own.room_bytes,
-        };
-        used.saturating_add(more).min(u64::MAX >> 16)
-    }
-
+impl ColdValues<'_> {
     /// Marks the disk as full before it lacks room for the next snapshot, because only a snapshot frees the
     /// log and the spill files.
     pub(super) fn tick_disk_room(&mut self, env: &mut Env) {
@@ -196,13 +201,12 @@ impl MultiRaft {
             return;
         }
         let log_margin =
-            (self.replicas().map(|it| it.log_bytes()).sum::<u64>() / 2).min(LOG_MARGIN_BYTES_MAX);
+            (self.replicas.iter().map(|it| it.log_bytes()).sum::<u64>() / 2).min(LOG_MARGIN_BYTES_MAX);
         let free_bytes = free_bytes.saturating_sub(log_margin);
-        let free_bytes = free_bytes + self.replicas().map(|it| it.snapshots.written_bytes()).sum::<u64>();
-        let largest = self.replicas().map(|it| it.machine.memory_bytes()).max().unwrap_or(0);
-        for replica in
-            self.replicas.iter_mut().filter_map(ReplicaState::active_mut).filter(|_| free_bytes / 2 < largest)
-        {
+        let free_bytes =
+            free_bytes + self.replicas.iter().map(|it| it.snapshots.written_bytes()).sum::<u64>();
+        let largest = self.replicas.iter().map(|it| it.machine.memory_bytes()).max().unwrap_or(0);
+        for replica in self.replicas.iter_mut().filter(|_| free_bytes / 2 < largest) {
             let garbage = replica.log_bytes() + spilled_bytes(&replica.machine);
             if garbage > replica.machine.memory_bytes().max(largest / 8) / 8 && !replica.is_snapshotting() {
                 replica.snapshots.request();

@@ -66,7 +66,8 @@ pub(crate) struct ReadPart {
     pub(crate) window: Duration,
     pub(crate) hold: Duration,
     /// The number of shards that the read spans. `None` only in the request format from before cluster
-    /// version 26, which no supported node sends. The load would then have to end within the window.
+    /// version 26, which a gateway sends until it has applied the rise to that version. The load must then
+    /// end within the window.
     pub(crate) shards: Option<u32>,
     pub(crate) token: u64,
 }
@@ -163,7 +164,7 @@ pub(crate) fn start_if_cold(
             Reader::Coordinator(part) => input_of_part(cx, (group, part), time),
         },
         is_part: matches!(reader, Reader::Coordinator(..)),
-        settings: (cx.shared.encodings, cx.shared.event_classes),
+        settings: (cx.shared.encodings, cx.shared.observers.event_classes()),
     });
     let Some(read) = read else { return false };
     let parts = match reader {

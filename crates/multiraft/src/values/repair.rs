@@ -5,9 +5,8 @@
 //! snapshot. The replica keeps its log and its vote meanwhile, so any number of replicas may be in that
 //! state.
 
-use super::Purpose;
 use super::entries::{ReplicaValues, ValueLoader, Wait};
-use crate::groups::{MultiRaft, ReplicaState};
+use super::{ColdValues, Purpose};
 use crate::memory::catch_up::request_snapshot_of;
 use crate::replica::Replica;
 use crate::shared::Context;
@@ -61,11 +60,11 @@ pub(super) fn reply(env: &mut Env, to: NodeId, id: u64, value: Option<Bytes>) {
     env.send(to, &PeerMessage::Value(ValueMessage::Reply(id, value)));
 }
 
-impl MultiRaft {
+impl ColdValues<'_> {
     /// Looks for the values that a task is missing.
     pub(super) fn begin_repair(&mut self, io: &mut Io, id: u64, group: GroupId, mut task: Box<ValueTask>) {
         let (mut unanswered, mut has_progress, mut bytes) = (0, false, 0);
-        if let Some((replica, load)) = self.replica(group).zip(task.load_mut()) {
+        if let Some((replica, load)) = self.replicas.get(group).zip(task.load_mut()) {
             let own = load.missing().filter_map(|it| {
                 replica.machine.keyspace()?.encode_resident(it.database, &it.key, it.checksum())
             });
@@ -99,7 +98,7 @@ impl MultiRaft {
                 base::mark!("value_repaired");
                 io.env.emit(LongWork::Values(id, task).into_effect(group));
             }
-            Some(Repair { task, .. }) => self.finish_value_task(io, id, *task),
+            Some(Repair { task, .. }) => self.finish_task(io, id, *task),
             None => {}
         }
     }
@@ -110,7 +109,7 @@ impl MultiRaft {
     }
 
     /// Handles a peer's message.
-    pub(crate) fn handle_value_message(&mut self, io: &mut Io, from: NodeId, message: ValueMessage) {
+    pub(crate) fn handle_message(&mut self, io: &mut Io, from: NodeId, message: ValueMessage) {
         match message {
             ValueMessage::Request(request) => self.serve_value(io.env, from, &request),
             ValueMessage::Reply(id, value) => {
@@ -123,7 +122,7 @@ impl MultiRaft {
                 }
             }
             ValueMessage::SnapshotRequest(group, index) => {
-                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+                let replica = self.replicas.get_mut(group);
                 if let Some(leader) = replica.filter(|replica| replica.is_serving()) {
                     leader.offer_snapshot(&mut self.shared.context(io), from, index);
                 }
@@ -133,8 +132,7 @@ impl MultiRaft {
 
     fn serve_value(&mut self, env: &mut Env, to: NodeId, request: &ValueRequest) {
         let ValueRequest { id, group, database, ref key, checksum } = *request;
-        let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
-        let Some(keyspace) = replica.and_then(|it| it.machine.keyspace()) else {
+        let Some(keyspace) = self.replicas.get(group).and_then(|it| it.machine.keyspace()) else {
             return reply(env, to, id, None);
         };
         match keyspace.cold_value(database, key).filter(|value| value.checksum() == checksum) {

@@ -133,12 +133,12 @@ impl Node {
 
     /// Whether a member serves, and has no fault that concerns its replicas.
     fn is_fit(&self, node: NodeId) -> bool {
-        self.raft.serves_clients(&self.env, node)
+        self.raft.service().serves_clients(&self.env, node)
             && self.env.faults_of(node).iter().all(|it| it.is_of_clock())
     }
 
     fn measurements(&self, catalog: &Catalog, is_degraded: bool) -> Option<Measurements> {
-        let forecast = self.raft.forecast(&self.env, catalog);
+        let forecast = self.raft.memory_view().forecast(&self.env, catalog);
         let (Balancer { reports, rates, history, .. }, now) = (&self.balancer, self.env.now());
         let mut measured = Measurements {
             resting_replicas: history.moved_replicas.keys().copied().collect(),
@@ -166,7 +166,7 @@ impl Node {
                     load.used_bytes
                 },
                 room_bytes: forecast.room_bytes(node),
-                is_disk_full: self.raft.health_of(&self.env, node).disk_full,
+                is_disk_full: self.raft.memory().health_of(&self.env, node).disk_full,
                 is_saturated: busy_since
                     .is_some_and(|since| now.since(since) >= self.env.config().balance.saturation_time),
                 is_new: now.since(since) < self.env.config().balance.new_host_delay,

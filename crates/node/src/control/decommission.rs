@@ -25,12 +25,12 @@ impl Node {
         }
         if self.raft.catalog().is_none() {
             // The node was removed before it received any replica.
-            if self.raft.view().removed && self.raft.replica_states().iter().all(ReplicaState::is_lost) {
+            if self.raft.view().removed && self.raft.replicas().states().iter().all(ReplicaState::is_lost) {
                 self.env.fatal(Fatal::Removed);
             }
             return;
         }
-        let groups = (0..).map(base::GroupId).zip(self.raft.replica_states());
+        let groups = (0..).map(base::GroupId).zip(self.raft.replicas().states());
         let mut shards =
             groups.filter(|(group, _)| !group.is_meta() && *group != self.raft.view().local_group);
         let is_handed_over =
@@ -41,13 +41,17 @@ impl Node {
         let is_needed_by = |(node, peer): (&NodeId, &Peer)| {
             !peer.is_removed()
                 && self.env.now().since(peer.last_received()) <= ISOLATION_TIMEOUT
-                && !(is_handed_over && self.raft.is_rejected_by(*node))
+                && !(is_handed_over && self.raft.removals().is_rejected_by(*node))
         };
         // A member that has rejected this node may accept the node's next connection.
         let awaits_readmission = !self.raft.view().gossip_members.is_empty()
-            && self.raft.removal_noticed_at().is_some_and(|at| self.env.now().since(at) < ISOLATION_TIMEOUT);
+            && self
+                .raft
+                .removals()
+                .noticed_at()
+                .is_some_and(|at| self.env.now().since(at) < ISOLATION_TIMEOUT);
         let is_alone = || !awaits_readmission && !self.env.peers().iter().any(is_needed_by);
-        if self.raft.is_stopping() {
+        if self.raft.service().is_stopping() {
             return;
         }
         if is_done && self.was_member {
@@ -62,7 +66,7 @@ impl Node {
             self.raft.stop(&self.env);
         } else if is_done || (self.raft.view().removed && is_alone()) {
             // A member sends a removal notice only to a node whose replicas no group needs.
-            let is_unneeded = is_done || is_handed_over && self.raft.removal_noticed_at().is_some();
+            let is_unneeded = is_done || is_handed_over && self.raft.removals().noticed_at().is_some();
             self.env.fatal(if is_unneeded { Fatal::Removed } else { Fatal::RemovedWithData });
         }
     }

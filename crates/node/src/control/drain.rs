@@ -34,16 +34,17 @@ impl Node {
         let Some(drained) = self.raft.catalog().and_then(|it| it.drained_incarnation(session.node)) else {
             return;
         };
-        if drained == session.incarnation && !self.raft.is_stopping() {
+        if drained == session.incarnation && !self.raft.service().is_stopping() {
             self.raft.stop(&self.env);
-        } else if self.raft.serves_clients(&self.env, session.node) && !self.raft.is_forwarding(GroupId::META)
+        } else if self.raft.service().serves_clients(&self.env, session.node)
+            && !self.raft.is_forwarding(GroupId::META)
         {
             self.change_catalog(&CatalogCommand::EndDrain(session));
         }
     }
 
     pub(crate) fn advance_drain(&mut self) {
-        let Some(stopping_since) = self.raft.stopping_since() else { return };
+        let Some(stopping_since) = self.raft.service().stopping_since() else { return };
         let now = self.env.now();
         if matches!(self.drain, Drain::Serving) && self.has_handed_over(now.since(stopping_since)) {
             self.drain = Drain::Closing { since: now, busy_at: now };
@@ -53,11 +54,12 @@ impl Node {
         let is_busy = self.connections.has_unsent_replies()
             || self.frontend.has_pops_in_flight()
             || self.coordinator.has_received_runs()
-            || self.raft.has_awaited_pins(&self.env)
-            || self.raft.replicas().any(|replica| replica.can_replace_bad_file())
-            || self.raft.replicas().any(|replica| !replica.id().is_local() && !replica.is_idle());
+            || self.raft.indexes().has_awaited_pins(&self.env)
+            || self.raft.replicas().iter().any(|replica| replica.can_replace_bad_file())
+            || self.raft.replicas().iter().any(|replica| !replica.id().is_local() && !replica.is_idle());
         // The other nodes' updates keep the local group busy until the end, so they restart no wait.
-        let is_merging = self.raft.replicas().any(|replica| replica.id().is_local() && !replica.is_idle());
+        let is_merging =
+            self.raft.replicas().iter().any(|replica| replica.id().is_local() && !replica.is_idle());
         if now.since(since) > self.env.config().request_timeout + LINGER {
             self.env.log(Level::Warn, "stopping although some requests are unanswered");
         } else if is_busy {
@@ -69,17 +71,17 @@ impl Node {
         {
             return;
         }
-        self.raft.replicas().for_each(|replica| replica.warn_of_bad_file(&mut self.env));
+        self.raft.replicas().iter().for_each(|replica| replica.warn_of_bad_file(&mut self.env));
         self.drain = Drain::Stopped;
         self.env.emit(Effect::Stopped);
     }
 
     fn has_handed_over(&self, elapsed: Duration) -> bool {
         let config = self.env.config();
-        let mut groups = self.raft.replicas().map(|replica| replica.raft());
+        let mut groups = self.raft.replicas().iter().map(|replica| replica.raft());
         let leads = groups.any(|raft| raft.is_leader() && raft.membership().voters.len() > 1);
         // Without another node, clients have nowhere to go.
-        let awaits_clients = elapsed < config.drain_delay && self.raft.primary(&self.env).is_some();
+        let awaits_clients = elapsed < config.drain_delay && self.raft.service().primary(&self.env).is_some();
         !awaits_clients && (!leads || elapsed > config.request_timeout / 2)
     }
 }

@@ -23,7 +23,7 @@ impl Node {
         let meta_voters =
             self.raft.replica(GroupId::META).map_or(0, |meta| meta.raft().membership().voters.len());
         // Two hosts have one voter.
-        if is_complete && (awaited <= 2 || (meta_voters > 1 && self.raft.guaranteed_disks() > 1)) {
+        if is_complete && (awaited <= 2 || (meta_voters > 1 && self.raft.leaders().guaranteed_disks() > 1)) {
             self.change_catalog(&CatalogCommand::Unset { key: setting::INITIAL_MEMBERS.into() });
         }
     }
@@ -36,7 +36,7 @@ impl Node {
             && catalog.zone_of(node) != Some(zone);
         if is_new && !self.frontend.is_loading() && !self.raft.is_forwarding(GroupId::META) {
             let command = catalog.at_this_epoch(CatalogCommand::SetZone { node, zone: zone.clone() });
-            if self.raft.zone_shortage(&self.env).is_none() {
+            if self.raft.memory_view().zone_shortage(&self.env).is_none() {
                 self.change_catalog(&command);
             }
         }
@@ -55,7 +55,7 @@ impl Node {
             return;
         }
         let command = CatalogCommand::AddNode { request: request.clone() };
-        if let Some(figures) = self.raft.join_shortage(&self.env, &command) {
+        if let Some(figures) = self.raft.memory_view().join_shortage(&self.env, &command) {
             let reply = JoinReply::Rejected(format!(
                 "the replicas don't fit: {figures}, since zones take precedence over balance. Give it the --zone \
                  of another node, or raise maxmemory until its own zone has more nodes"

@@ -31,7 +31,7 @@ impl Node {
     /// returned. Called at every heartbeat.
     pub(crate) fn tick_rebuilds(&mut self) {
         let now = self.env.now();
-        if self.raft.outage().is_some() {
+        if self.raft.service().outage().is_some() {
             self.rebuilds.cut_off_at = now;
         }
         if now < self.rebuilds.next || self.env.awaits_upgrade() {
@@ -78,7 +78,7 @@ impl Node {
         let delay = RETURN_DELAY.min(self.raft.view().failover.dead_node_timeout);
         let is_steady =
             self.env.peers().get(&host).is_none_or(|peer| self.env.now().since(peer.up_since()) >= delay);
-        is_steady && self.raft.serves_clients(&self.env, host)
+        is_steady && self.raft.service().serves_clients(&self.env, host)
     }
 
     /// Returns at most one rebuild command for each group, and the dead hosts with a replica that fits
@@ -88,7 +88,7 @@ impl Node {
         if !catalog.active().any(|(node, _)| self.is_dead(node)) {
             return (commands, stranded);
         }
-        let mut forecast = self.raft.forecast(&self.env, catalog);
+        let mut forecast = self.raft.memory_view().forecast(&self.env, catalog);
         let mut counts =
             BTreeMap::from_iter(catalog.active().map(|(it, _)| (it, catalog.replicas_on(it).count())));
         for (&group, placement) in catalog.placement() {
@@ -99,10 +99,10 @@ impl Node {
             for &dead in placement.replicas.iter().filter(|voter| self.is_dead(catalog.host_of(voter.node))) {
                 let fits = |spare: &NodeId| {
                     let has_room = match group.is_meta() {
-                        true => !self.raft.health_of(&self.env, *spare).disk_full,
+                        true => !self.raft.memory().health_of(&self.env, *spare).disk_full,
                         false => forecast.room_bytes(*spare) > bytes,
                     };
-                    has_room && self.raft.serves_clients(&self.env, *spare)
+                    has_room && self.raft.service().serves_clients(&self.env, *spare)
                 };
                 let spares = catalog.spares_for(group, dead.node).into_iter().filter(fits);
                 let Some(on) = spares.min_by_key(|spare| counts[spare]) else {

@@ -142,7 +142,7 @@ impl Node {
         }
         if self.raft.view().has_closing_database {
             // The extra `ATTEMPT_TIME` covers the pause before the next attempt.
-            self.raft.prioritize_split(open, attempt.until + ATTEMPT_TIME);
+            self.raft.replicas_mut().prioritize_split(open, attempt.until + ATTEMPT_TIME);
         }
         attempt.awaited.retain(|node| *node == self.env.me() || self.env.is_in_contact(*node));
         // The gateways seldom drain before their transactions have ended, which would hide the bug.

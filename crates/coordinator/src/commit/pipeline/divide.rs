@@ -37,7 +37,7 @@ impl Pipeline {
     /// For each request, whether the request adds data to a shard or database whose memory is full.
     fn refused_requests(&self, raft: &MultiRaft) -> Vec<bool> {
         let mut parts = self.commands.parts().zip(self.invocations()).map(|((target, _), (part, _))| {
-            target.shard().is_some_and(|it| raft.refuses_growth(it, part.database))
+            target.shard().is_some_and(|it| raft.memory_view().refuses_growth(it, part.database))
         });
         let is_refused = |request: &Request| {
             parts.by_ref().take(request.parts).filter(|it| *it).count() > 0 && grows(request)

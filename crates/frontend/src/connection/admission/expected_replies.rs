@@ -124,6 +124,6 @@ impl Admitter<'_> {
         let client = self.connections.at(connection).filter(|_| spec.accepts_argc(args.len()));
         let command = client
             .and_then(|it| invocation_in(self.env, self.raft, it.database(), it.protocol(), spec, args).ok());
-        command.map(|command| self.raft.estimate_read(&command)).unwrap_or_default()
+        command.map(|command| self.raft.peeker().estimate_read(&command)).unwrap_or_default()
     }
 }

@@ -29,7 +29,7 @@ impl Inspector<'_> {
     fn oldest_transactions(&self) -> Vec<Transaction> {
         let mut all: Vec<(PendingTxn<'_>, Option<GroupId>)> =
             self.coordinator.pending_transactions().map(|txn| (txn, None)).collect();
-        for replica in self.raft.replicas().filter(|replica| replica.is_serving()) {
+        for replica in self.raft.replicas().iter().filter(|replica| replica.is_serving()) {
             all.extend(replica.prepared_transactions().map(|(group, txn)| (txn, Some(group))));
         }
         let describe = |(txn, group): (PendingTxn<'_>, Option<GroupId>)| Transaction {

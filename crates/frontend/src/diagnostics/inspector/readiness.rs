@@ -48,7 +48,7 @@ impl Frontend<'_> {
 impl Inspector<'_> {
     /// The reason why clients of consistent databases should use another node, if there is one.
     pub(super) fn not_serving(&self) -> Option<&'static str> {
-        let outage = self.raft.outage().map(|_| CUT_OFF);
+        let outage = self.raft.service().outage().map(|_| CUT_OFF);
         self.starting_or_draining().or(outage).or(self.env.refusal()).or(self.catching_up())
     }
 
@@ -63,7 +63,7 @@ impl Inspector<'_> {
     /// it.
     pub(super) fn assess_readiness(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
         let (mut reasons, mut changes) = self.assess_replicas(meta);
-        if let count @ 1.. = self.raft.count_rebuilds() {
+        if let count @ 1.. = self.raft.indexes().count_rebuilds() {
             let indexes = if count == 1 { "index" } else { "indexes" };
             let findings = if self.state.readiness.was_ready { &mut changes } else { &mut reasons };
             findings.push(format!("node {} is rebuilding {count} search {indexes}", self.env.me()));
@@ -90,14 +90,18 @@ impl Inspector<'_> {
     }
 
     fn starting_or_draining(&self) -> Option<&'static str> {
-        self.state.startup.is_loading().then_some(STARTING).or(self.raft.is_draining().then_some(DRAINING))
+        self.state.startup.is_loading().then_some(STARTING).or(self
+            .raft
+            .service()
+            .is_draining()
+            .then_some(DRAINING))
     }
 
     fn available_reasons(&self) -> impl Iterator<Item = &'static str> {
         let is_loading = !self.raft.is_serving(self.raft.view().local_group);
         let is_syncing =
             !self.available.can_serve_available(self.env) && !self.raft.view().gossip_members.is_empty();
-        let reasons = match self.raft.is_damaged(self.raft.view().local_group) {
+        let reasons = match self.raft.replicas().is_damaged(self.raft.view().local_group) {
             true => [Some(LOCAL_DAMAGED), None],
             false => [
                 is_loading.then_some(LOCAL_LOADING),
@@ -114,7 +118,7 @@ impl Inspector<'_> {
 
     fn node_reasons(&self, meta: &Catalog) -> Vec<String> {
         let mut reasons = Vec::from_iter(self.starting_or_draining().map(String::from));
-        if self.raft.view().removed && self.raft.is_draining() {
+        if self.raft.view().removed && self.raft.service().is_draining() {
             reasons.push(
                 "this node was removed from its cluster, so its view is out of date: ask a member".into(),
             );
@@ -129,7 +133,7 @@ impl Inspector<'_> {
         if !meta.nodes().contains_key(&self.env.me()) {
             reasons.push("this node's catalog hasn't caught up".into());
         }
-        if meta.drained_incarnation(self.env.me()).is_some() && !self.raft.is_draining() {
+        if meta.drained_incarnation(self.env.me()).is_some() && !self.raft.service().is_draining() {
             reasons.push("the catalog still counts this node as drained".into());
         }
         reasons.extend(self.grave_faults());
@@ -186,7 +190,7 @@ impl Inspector<'_> {
     /// missing for longer than a transfer or an election takes.
     fn check_leader(&self, group: GroupId) -> Option<(String, bool)> {
         self.raft.leader_of(self.env, group).is_none().then(|| {
-            let since = self.raft.leader_state(group).and_then(|hint| hint.missing_since);
+            let since = self.raft.leaders().hint(group).and_then(|hint| hint.missing_since);
             let is_long = since.is_some_and(|since| self.env.now().since(since) > self.env.silence_timeout());
             (
                 format!("{group} has no leader that node {} can reach", self.env.me()),
@@ -263,10 +267,10 @@ impl Inspector<'_> {
 
     /// Reports how the local replica differs from its placement, and whether that makes the node unready.
     fn check_replica(&self, meta: &Catalog, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
-        if self.raft.is_quarantined(group) {
+        if self.raft.identity().is_quarantined(group) {
             return Some((format!("this node's replica of {group} is contradicted"), true));
         }
-        if self.raft.is_damaged(group) {
+        if self.raft.replicas().is_damaged(group) {
             return Some((format!("this node's replica of {group} is damaged"), true));
         }
         let is_starting = !self.state.readiness.was_ready;

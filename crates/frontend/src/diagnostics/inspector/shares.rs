@@ -9,7 +9,7 @@ impl Inspector<'_> {
     pub(super) fn memory_shares(&self) -> Option<Vec<MemoryShare>> {
         let config = self.env.config();
         let (cap, share) = config.memory_cap_bytes.zip(config.share_bytes())?;
-        let (data, data_limit) = self.raft.data_share(self.env);
+        let (data, data_limit) = self.raft.memory_view().data_share(self.env);
         let (requests, output) = self.connections.request_and_output_bytes();
         let resident = self.env.system_stats().memory_bytes / config.memory_cap_shares;
         let shares = [

@@ -108,8 +108,13 @@ impl Exporter<'_> {
             return;
         }
         let client = reply_to.client();
-        if let Some(group) =
-            self.raft.view().shards.iter().copied().find(|group| self.raft.lacks_majority(self.env, *group))
+        if let Some(group) = self
+            .raft
+            .view()
+            .shards
+            .iter()
+            .copied()
+            .find(|group| self.raft.leaders().lacks_majority(self.env, *group))
         {
             return self.fail_export(export_id, &RequestError::NoQuorum(group).to_resp());
         }
@@ -187,7 +192,8 @@ impl Exporter<'_> {
                     own || (replica.machine().has_prepared(id) && !replica.has_snapshot_lease(now))
                 });
                 if is_held
-                    && let Some(begun) = self.raft.ensure_current_snapshot(self.env, part.group)
+                    && let Some(mut snapshots) = self.raft.snapshots_of(part.group)
+                    && let Some(begun) = snapshots.ensure_current(self.env)
                     && let Some(replica) = self.raft.replica(part.group)
                 {
                     (part.stage, part.fields_expire) = (Stage::Writing(begun), replica.fields_expire());
@@ -231,7 +237,7 @@ impl Exporter<'_> {
         for part in &mut export.parts {
             // Abort by id: the snapshot may predate the export, and the replica may be writing a newer one.
             if let Stage::Writing(id) = part.stage {
-                self.raft.abort_snapshot(self.env, part.group, id);
+                self.raft.snapshots_of(part.group).into_iter().for_each(|it| it.abort(self.env, id));
             }
             (part.stage, part.source) = (Stage::Pending, None);
         }

@@ -71,7 +71,7 @@ impl Exporter<'_> {
             self.exports.get(&export_id).is_some_and(|it| it.parts.iter().all(|it| self.is_settled(it)));
         let Some(export) = self.exports.get_mut(&export_id).filter(|_| is_ready && !is_busy) else { return };
         for part in &mut export.parts {
-            self.raft.begin_diskless_snapshot(self.env, part.group);
+            self.raft.snapshots_of(part.group).into_iter().for_each(|it| it.begin_diskless(self.env));
             let Some(replica) = self.raft.replica(part.group) else { continue };
             (part.stage, part.is_remote) = (Stage::InMemory(replica.machine().applied()), false);
             part.fields_expire = replica.fields_expire();
@@ -114,7 +114,7 @@ impl Exporter<'_> {
         for part in
             export.parts[export.part_index..].iter().filter(|part| matches!(part.stage, Stage::InMemory(_)))
         {
-            self.raft.abandon_diskless_snapshot(part.group);
+            self.raft.snapshots_of(part.group).into_iter().for_each(|it| it.abandon_diskless());
         }
     }
 }

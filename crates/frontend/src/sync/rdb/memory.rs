@@ -8,7 +8,8 @@ use crate::sync::Exporter;
 impl Exporter<'_> {
     /// Fails an export whose incomplete values take more memory than the allowance of one request.
     pub(super) fn check_memory(&mut self, export_id: u64) {
-        let (Some(export), Some(allowance)) = (self.exports.get(&export_id), self.raft.allowance(self.env))
+        let (Some(export), Some(allowance)) =
+            (self.exports.get(&export_id), self.raft.memory().allowance(self.env))
         else {
             return;
         };

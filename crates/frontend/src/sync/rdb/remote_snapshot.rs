@@ -55,7 +55,8 @@ impl Exporter<'_> {
     /// Handles a lease request from an exporting node.
     pub fn handle_snapshot_lease_request(&mut self, by: NodeId, request: SnapshotLeaseRequest) {
         let is_exporting = self.is_exporting();
-        if let Some(grant) = self.raft.grant_snapshot_lease(self.env, by, request, is_exporting) {
+        let Some(mut snapshots) = self.raft.snapshots_of(request.group) else { return };
+        if let Some(grant) = snapshots.grant_lease(self.env, by, request, is_exporting) {
             self.env.send(by, &PeerMessage::SnapshotLeased(request, grant));
         }
     }

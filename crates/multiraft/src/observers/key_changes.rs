@@ -1,6 +1,7 @@
 //! Records the keys that applied operations have changed, and their authors, for CLIENT TRACKING.
 
-use crate::shared::{Context, Shared};
+use super::Observers;
+use crate::shared::Context;
 use base::GroupId;
 use env::Env;
 use env::api::ClientId;
@@ -24,7 +25,12 @@ impl KeyChange {
     }
 }
 
-impl Shared {
+impl Observers {
+    /// Remembers the author of a write that is being forwarded, for NOLOOP.
+    pub(crate) fn record_writer(&mut self, group: GroupId, sequence: u64, waiter: Waiter) {
+        self.noloop_writers.extend(waiter.author().map(|client| ((group, sequence), client)));
+    }
+
     /// The local client that issued an operation, whether this node forwarded it or proposed it directly.
     fn take_writer(
         &mut self,
@@ -56,6 +62,6 @@ pub(crate) fn record_changes(
     if base::bug!(cx.env.config().bugs.followers_invalidate_nothing) && waiter == Waiter::None {
         return;
     }
-    let author = cx.shared.take_writer(cx.env, group, from, waiter);
-    cx.shared.key_changes.extend(changed.into_iter().map(|key| KeyChange { key, author }));
+    let author = cx.shared.observers.take_writer(cx.env, group, from, waiter);
+    cx.shared.observers.key_changes.extend(changed.into_iter().map(|key| KeyChange { key, author }));
 }

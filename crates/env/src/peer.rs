@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 pub(crate) mod delay;
 pub mod flow;
-mod reply_window;
+mod reply_budget;
 
 /// A peer frame is sent once it reaches this size, so a frame holds at most one message that is longer.
 const FRAME_BYTES: usize = 4 << 20;
@@ -76,7 +76,7 @@ pub struct Peer {
     pub(crate) frame: Vec<u8>,
     /// The Raft heartbeats that will be encoded after the messages in `frame`.
     heartbeats: RaftHeartbeats,
-    replies: reply_window::QueuedReplies,
+    replies: reply_budget::QueuedReplies,
 }
 
 impl Peer {

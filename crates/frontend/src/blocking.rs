@@ -466,13 +466,8 @@ impl Blocking<'_> {
         }
         let is_late =
             !command.waited && self.env.now().since(command.began) >= self.env.config().request_timeout;
-        if is_late
-            && self
-                .blocked
-                .attempt_groups(self.raft, id)
-                .into_iter()
-                .any(|group| self.raft.leader_of(self.env, group).is_none())
-        {
+        let is_leaderless = |group| self.raft.leader_of(self.env, group).is_none();
+        if is_late && self.blocked.attempt_groups(self.raft, id).into_iter().any(is_leaderless) {
             return self.finish(id, &RequestError::NoLeader.to_resp());
         }
         // Deregistering lets the leader that sent the wake-up move on to its next waiter.

@@ -236,12 +236,9 @@ impl<'a> Frontend<'a> {
             // Writers don't wait for an attached replica, so its output must fit under the memory cap.
             limits.replica.hard_bytes = allowance.work_bytes;
         }
-        let sent = self.connections.flush(
-            self.env.config().client_output_bytes_max,
-            &limits,
-            self.raft.next_grant_request(),
-            out,
-        );
+        let (bytes_max, request) =
+            (self.env.config().client_output_bytes_max, self.raft.next_grant_request());
+        let sent = self.connections.flush(bytes_max, &limits, request, out);
         self.env.counters_mut().bytes_out += sent;
     }
 

@@ -240,10 +240,8 @@ impl Migrator<'_> {
         let migrate = Migrate::parse(args).map_err(|error| error.text().into_owned())?;
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let index = client.database();
-        let database = self
-            .raft
-            .database(index)
-            .ok_or_else(|| self.raft.replicas().missing_database_error(index).into_owned())?;
+        let missing = || self.raft.replicas().missing_database_error(index).into_owned();
+        let database = self.raft.database(index).ok_or_else(missing)?;
         if self.migrations.active.len() >= MIGRATIONS_MAX {
             return Err(format!(
                 "TRYAGAIN not executed: {MIGRATIONS_MAX} migrations are in progress on this node (migrations-max); retry"

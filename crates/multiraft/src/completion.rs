@@ -31,12 +31,10 @@ impl MultiRaft {
             (Waiter::Fence { .. } | Waiter::Jobs, Outcome::NotLeader(_)) => {}
             // Forward the request: another leader may execute it, and no later command has been sent.
             (_, Outcome::NotLeader(Some(request))) => self.forward(io.env, group, waiter, request),
-            (Waiter::Piece { transfer, position, end }, outcome) => self.uploads.handle_piece_outcome(
-                &mut self.shared.context(io),
-                group,
-                (transfer, position, end),
-                outcome,
-            ),
+            (Waiter::Piece { transfer, position, end }, outcome) => {
+                let cx = &mut self.shared.context(io);
+                self.uploads.handle_piece_outcome(cx, group, (transfer, position, end), outcome)
+            }
             (Waiter::Upload { transfer, .. }, outcome) => {
                 self.uploads.handle_upload_outcome(&mut self.shared.context(io), group, transfer, outcome)
             }

@@ -90,21 +90,18 @@ impl MultiRaft {
                 match io.env.take_disk_write(token) {
                     Some(DiskWrite::Raft(marks)) => {
                         for (group, id, token) in marks {
-                            let replica = self.replicas.get_mut(group);
-                            if let Some(replica) = replica.filter(|replica| replica.id() == id) {
+                            if let Some(replica) = self.replicas.get_mut(group).filter(|it| it.id() == id) {
                                 replica.step(&mut self.shared.context(io), RaftInput::Persisted { token });
                             }
                         }
                     }
-                    Some(DiskWrite::Snapshot(group)) => {
-                        if let Some(replica) = self.replicas.get_mut(group) {
-                            replica.handle_snapshot_write(&mut self.shared.context(io), token);
-                        }
+                    Some(DiskWrite::Snapshot(group)) if let Some(replica) = self.replicas.get_mut(group) => {
+                        replica.handle_snapshot_write(&mut self.shared.context(io), token);
                     }
                     Some(DiskWrite::Client(ticket)) => return Some(DiskEvent::Synced(ticket)),
                     Some(DiskWrite::EndOfSilence) => self.identity.silence.is_removing = false,
                     Some(DiskWrite::ElectionTimeout) => self.identity.election_timeout.is_recording = false,
-                    None => {}
+                    Some(DiskWrite::Snapshot(_)) | None => {}
                 }
                 None
             }
@@ -113,11 +110,10 @@ impl MultiRaft {
             }
             DiskCompletion::Chunk { token, bytes, .. } => self.handle_disk_read(io, token, None, Some(bytes)),
             DiskCompletion::Found { token, numbers } => {
-                let found = io.env.disk_reads_mut().remove(&token);
-                let Some(DiskRead::FindChunks(group)) = found else { return None };
-                if let Some(replica) = self.replicas.get_mut(group) {
-                    replica.snapshots.handle_chunks_found(io.env, token, &numbers);
-                }
+                let Some(DiskRead::FindChunks(group)) = io.env.disk_reads_mut().remove(&token) else {
+                    return None;
+                };
+                self.replicas.get_mut(group)?.snapshots.handle_chunks_found(io.env, token, &numbers);
                 None
             }
             DiskCompletion::SetAside { token, path } => match io.env.disk_reads_mut().remove(&token) {
@@ -154,11 +150,9 @@ impl MultiRaft {
             Some(DiskRead::Load(group)) => self.handle_snapshot_read(io, group, token, bytes),
             Some(DiskRead::Export(export_id)) => return Some(DiskEvent::ExportChunk { export_id, bytes }),
             Some(DiskRead::Entries(group, first)) => {
-                if let Some(replica) = self.replicas.get_mut(group) {
-                    let entries = entries.unwrap_or_default();
-                    self.start_progress.add(entries.iter().map(Entry::weight).sum());
-                    replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
-                }
+                let (replica, entries) = (self.replicas.get_mut(group)?, entries.unwrap_or_default());
+                self.start_progress.add(entries.iter().map(Entry::weight).sum());
+                replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
             }
             Some(
                 DiskRead::FindChunks(_)
@@ -206,12 +200,8 @@ impl MultiRaft {
             Failure::Write(error @ WriteError::Full(_)) => {
                 let now = io.env.now();
                 if io.env.disk_mut().handle_full(token, now) {
-                    io.env.log(
-                        Level::Error,
-                        format!(
-                            "{error}; nothing acknowledged is lost. Writes are refused until there is room"
-                        ),
-                    );
+                    let text = "nothing acknowledged is lost. Writes are refused until there is room";
+                    io.env.log(Level::Error, format!("{error}; {text}"));
                 }
             }
             Failure::DirectoryGone => {
@@ -240,10 +230,8 @@ impl MultiRaft {
             let now = io.env.now();
             io.env.disk_mut().abandon_snapshot(group, snapshot, now);
         } else if io.env.disk_mut().set_full() {
-            io.env.log(
-                Level::Error,
-                "the disk has no room to repair a snapshot. Writes are refused until there is room",
-            );
+            let text = "the disk has no room to repair a snapshot. Writes are refused until there is room";
+            io.env.log(Level::Error, text);
         }
     }
 }

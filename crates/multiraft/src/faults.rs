@@ -3,6 +3,7 @@
 //! A suspicion becomes a fault once it has lasted, so that an election or a reconnect raises no alarm.
 
 use crate::groups::MultiRaft;
+use crate::replica::Replica;
 use base::{Duration, GroupId, Time};
 use env::Env;
 use env::api::Level;
@@ -35,23 +36,15 @@ impl MultiRaft {
         let suspected = self.detector.suspected_since.iter();
         let confirmed = suspected.filter(|(fault, at)| is_certain(fault) || now.since(**at) >= CONFIRMATION);
         let is_gone = env.disk().is_directory_gone() || env.system_stats().is_directory_gone;
+        let bad_file = self.due_replicas().find(|it| it.values.has_bad_file()).map(Replica::group);
+        let stopped = self.due_replicas().find(|it| it.values.is_stopped()).map(Replica::group);
         let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
             .chain(self.identity.quarantined().first().map(|group| Fault::Contradicted(*group)))
             .chain(self.replicas.damage_faults(&self.view, env))
-            .chain(
-                self.due_replicas()
-                    .find(|it| it.values.has_bad_file())
-                    .map(|it| Fault::UnreadableValue(it.group)),
-            )
-            .chain(
-                self.due_replicas()
-                    .find(|it| it.values.is_stopped())
-                    .map(|it| it.group)
-                    .or(self.shared.memory.catch_up.paused)
-                    .map(Fault::ShardStopped),
-            )
+            .chain(bad_file.map(Fault::UnreadableValue))
+            .chain(stopped.or(self.shared.memory.catch_up.paused).map(Fault::ShardStopped))
             .chain(self.shared.memory.catch_up.is_merge_paused.then_some(Fault::MergePaused))
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();

@@ -62,13 +62,10 @@ impl MultiRaft {
     /// Retries the reads that have let a woken client go first.
     pub fn retry_deferred_reads(&mut self, io: &mut Io) {
         for (group, read) in std::mem::take(&mut self.shared.deferred_reads) {
+            let cx = &mut self.shared.context(io);
             match self.replicas.get_mut(group) {
-                Some(replica) => replica.retry_read(&mut self.shared.context(io), read),
-                None => self.shared.context(io).complete(
-                    group,
-                    read.0,
-                    Outcome::NotLeader(Some(Request::Read(read.1))),
-                ),
+                Some(replica) => replica.retry_read(cx, read),
+                None => cx.complete(group, read.0, Outcome::NotLeader(Some(Request::Read(read.1)))),
             }
         }
     }

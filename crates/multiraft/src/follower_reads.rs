@@ -163,10 +163,8 @@ impl Followers<'_> {
     /// The local follower of a shard and its leader, if a grant is likely to be of use.
     #[inline]
     fn granting_leader(&self, env: &Env, group: GroupId) -> Option<(&Replica, NodeId)> {
-        let replica = self
-            .replicas
-            .follower(self.view, group)
-            .filter(|it| it.is_between_entries() && !it.read_queue.lags(&it.machine, env.now()))?;
+        let is_level = |it: &&Replica| it.is_between_entries() && !it.read_queue.lags(&it.machine, env.now());
+        let replica = self.replicas.follower(self.view, group).filter(is_level)?;
         let leader = replica.raft.leader()?.node;
         // After a write with an unknown outcome, a client reads to learn the outcome. Only the leader can
         // order that read after the write.

@@ -577,13 +577,8 @@ impl Forwarder {
                     self.mark_written(&pending);
                     let (sent_at, from) = (pending.sent_at.unwrap_or(cx.env.now()), u64::from(from.0));
                     let events = [(sent_at, Kind::Asked, from), (cx.env.now(), Kind::Replied, from)];
-                    cx.shared.observers.record_slow(
-                        cx.env,
-                        self.group,
-                        pending.waiter,
-                        pending.payload(),
-                        &events,
-                    );
+                    let Context { env, shared, .. } = cx;
+                    shared.observers.record_slow(env, self.group, pending.waiter, pending.payload(), &events);
                     self.complete(cx, &pending, outcome);
                 }
             }

@@ -120,7 +120,7 @@ impl MultiRaft {
             relocations: Relocations::default(),
             removals: Removals::default(),
             identity: StoredIdentity::new(identity.cluster),
-            heartbeats: Heartbeats::new(now),
+            heartbeats: Heartbeats::default(),
             distance: Default::default(),
             set_aside: Default::default(),
             next_replace_check: now,

@@ -185,14 +185,12 @@ pub(crate) struct Indexer<'a> {
 
 impl MultiRaft {
     /// The handle that changes the indexes.
-    #[inline]
     pub(crate) fn indexer(&mut self) -> Indexer<'_> {
         let Self { indexing, replicas, shared, view, .. } = self;
         Indexer { indexing, replicas, shared, view }
     }
 
     /// The search indexes.
-    #[inline]
     pub fn indexes(&self) -> Indexes<'_> {
         let Self { indexing, shared, replicas, view, .. } = self;
         Indexes { indexing, searches: &shared.searches, replicas, view }
@@ -279,11 +277,8 @@ impl Indexer<'_> {
                 (record.id, known.get(&record.id).map_or_else(parse, Clone::clone))
             })
             .collect();
-        let (of_shards, of_local_group): (Vec<_>, Vec<_>) = definitions
-            .values()
-            .flatten()
-            .cloned()
-            .partition(|definition| is_consistent(definition.database));
+        let parsed = definitions.values().flatten().cloned();
+        let (of_shards, of_local_group): (Vec<_>, Vec<_>) = parsed.partition(|it| is_consistent(it.database));
         let indexing = &mut self.indexing;
         (indexing.definitions, indexing.of_shards, indexing.of_local_group) =
             (definitions, of_shards.into(), of_local_group.into());
@@ -352,8 +347,7 @@ impl Indexer<'_> {
         });
         let mut steps = (2 * inline_steps(env)).max(1) as usize;
         for group in groups {
-            let replica = self.replicas.get_mut(group);
-            let has_work = replica.and_then(|replica| replica.machine.indexes_mut()).is_some_and(
+            let has_work = self.replicas.get_mut(group).and_then(|it| it.machine.indexes_mut()).is_some_and(
                 |(indexes, keyspace)| {
                     steps = steps.saturating_sub(indexes.work(keyspace, steps));
                     indexes.has_work() && !keyspace.has_unvisited_keys()

@@ -225,13 +225,11 @@ pub struct Accounting<'a> {
 
 impl MultiRaft {
     /// The accounting, for the memory that the layers above take.
-    #[inline]
     pub fn memory_mut(&mut self) -> &mut Memory {
         &mut self.shared.memory
     }
 
     /// The handle that keeps the accounting up to date.
-    #[inline]
     pub fn accounting(&mut self) -> Accounting<'_> {
         let Self { shared: Shared { memory, dirty, .. }, replicas, view, identity, .. } = self;
         Accounting { memory, dirty, replicas, view, identity }
@@ -278,12 +276,9 @@ impl Accounting<'_> {
             let cached = replica.and_then(|it| it.machine.keyspace()).filter(|it| it.has_value_cache());
             movable.set(group, cached.map_or(0, |it| it.value_sizes().movable_bytes()));
             let fixed_bytes = parts[0].saturating_sub(movable.of(group));
-            split_off.set(
-                group,
-                replica
-                    .and_then(|it| part_to_split_off(it.group, &it.machine, self.view, fixed_bytes))
-                    .unwrap_or(0),
-            );
+            let part =
+                replica.and_then(|it| part_to_split_off(it.group, &it.machine, self.view, fixed_bytes));
+            split_off.set(group, part.unwrap_or(0));
             budgets.count(group, replica);
             quotas.record_role(group, replica.is_some_and(Replica::is_serving));
             // An open batch grows without a flush, so its group stays uncounted.

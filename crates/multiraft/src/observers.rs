@@ -51,13 +51,11 @@ pub struct Observers {
 
 impl MultiRaft {
     /// The observers, to attach them and to take what has been recorded for them.
-    #[inline]
     pub fn observers_mut(&mut self) -> &mut Observers {
         &mut self.shared.observers
     }
 
     /// The state of the observers.
-    #[inline]
     pub fn observers(&self) -> &Observers {
         &self.shared.observers
     }

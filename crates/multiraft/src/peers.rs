@@ -9,6 +9,7 @@ use crate::replica::index_probes::handle_index_probe;
 use crate::snapshot::create::serve_chunk;
 use base::{GroupId, NodeId};
 use env::Io;
+use env::peer::Peer;
 use env::wire::PeerMessage;
 use raft::Input as RaftInput;
 use shard::wait::WaitToken;
@@ -35,33 +36,23 @@ impl MultiRaft {
             PeerMessage::Majority(majority) => self.shared.leaders.record_majority(from, majority),
             PeerMessage::AddressChanged(addresses) => self.handle_address_change(io, from, addresses),
             PeerMessage::Located(peer) => self.handle_address_hint(io.env, peer),
-            PeerMessage::Health(health) => {
-                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_health(health));
-            }
+            PeerMessage::Health(health) => update_peer(io, from, |peer| peer.record_health(health)),
             PeerMessage::Allowance(allowance) => {
-                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_allowance(allowance));
+                update_peer(io, from, |peer| peer.record_allowance(allowance))
             }
             PeerMessage::Memory(report) => self.shared.memory.handle_usage(io.env, from, *report),
             PeerMessage::IndexProbe(probe) if let Some(replica) = self.replica(probe.group) => {
                 handle_index_probe(replica.group, &replica.machine, io.env, from, &probe)
             }
-            PeerMessage::BuiltIndexes(built) => {
-                if let Some(replica) = self.replica_mut(built.group) {
-                    replica.index_probes.handle_answer(io.env.now(), from, built);
-                }
+            PeerMessage::BuiltIndexes(built) if let Some(replica) = self.replica_mut(built.group) => {
+                replica.index_probes.handle_answer(io.env.now(), from, built);
             }
             PeerMessage::PinQuestion(question) => self.indexer().handle_pin_question(io, from, question),
             PeerMessage::PinAnswer(answer) => self.indexer().handle_pin_answer(io, from, answer),
             PeerMessage::MemberRemoved => self.handle_removal_notice(io.env, from),
-            PeerMessage::NotServing => {
-                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
-            }
-            PeerMessage::SentinelPort(port) => {
-                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_sentinel_port(port));
-            }
-            PeerMessage::Faults(faults) => {
-                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_faults(faults));
-            }
+            PeerMessage::NotServing => update_peer(io, from, |peer| peer.record_not_serving()),
+            PeerMessage::SentinelPort(port) => update_peer(io, from, |peer| peer.record_sentinel_port(port)),
+            PeerMessage::Faults(faults) => update_peer(io, from, |peer| peer.record_faults(faults)),
             PeerMessage::ReadStarted { group, session, id } if session == io.env.session() => {
                 self.handle_read_started(io, from, group, id)
             }
@@ -142,4 +133,9 @@ impl MultiRaft {
             }
         }
     }
+}
+
+/// Records something about a peer, unless the peer is unknown.
+fn update_peer(io: &mut Io, node: NodeId, update: impl FnOnce(&mut Peer)) {
+    io.env.peers_mut().entry(node).and_modify(update);
 }

@@ -37,7 +37,6 @@ pub struct Service<'a> {
 
 impl MultiRaft {
     /// Whether clients should use this node.
-    #[inline]
     pub fn service(&self) -> Service<'_> {
         let Self { service: state, replicas, view, distance, shared, .. } = self;
         Service { state, replicas, view, distance, is_loaded: shared.is_loaded }

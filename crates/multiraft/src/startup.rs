@@ -89,14 +89,10 @@ impl MultiRaft {
                     self.replicas[group] = ReplicaState::Loading(Box::new(loading));
                     self.shared.wake(group);
                 }
-                None => self.activate_loaded(
-                    io.env,
-                    group,
-                    id,
-                    recovered,
-                    SnapshotRecord::default(),
-                    StateMachine::new(State::Blank),
-                ),
+                None => {
+                    let blank = StateMachine::new(State::Blank);
+                    self.activate_loaded(io.env, group, id, recovered, SnapshotRecord::default(), blank)
+                }
             }
         }
     }

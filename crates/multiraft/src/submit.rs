@@ -69,18 +69,15 @@ impl MultiRaft {
             {
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(rejection));
             } else if replica.locks().blocks_write(op) {
-                let mut bytes = Vec::new();
-                encode_op(&mut bytes, op);
                 let cx = &mut self.shared.context(io);
-                replica.txns.park(&replica.machine, cx, waiter, Request::Write(bytes.into()));
+                replica.txns.park(&replica.machine, cx, waiter, Request::Write(encoded(op).into()));
             } else {
                 replica.write(&mut self.shared.context(io), waiter, op);
             }
             return;
         }
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, op);
-        self.forward(io.env, group, waiter, Request::Write(bytes.into()));
+
+        self.forward(io.env, group, waiter, Request::Write(encoded(op).into()));
     }
 
     /// Whether `group` is the only shard of a single node, and takes requests straight into its log. False
@@ -102,31 +99,23 @@ impl MultiRaft {
         {
             return;
         }
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, op);
+
         self.preserve_order(io, group);
-        self.forward(io.env, group, waiter, Request::Write(bytes.into()));
+        self.forward(io.env, group, waiter, Request::Write(encoded(op).into()));
         self.forwarders[group.0 as usize].persist_last();
     }
 
     /// Like [`Self::read`], for a read that needn't follow its connection's pending writes.
     pub fn read_op(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
-        let mut query = Vec::new();
-        shard::op::encode_op(&mut query, op);
-        self.read(io, group, waiter, query.into(), false);
+        self.read(io, group, waiter, encoded(op).into(), false);
     }
 
     /// Submits a read to a group: to the local replica if it leads, otherwise through the forwarding session.
     pub fn read(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes, ordered: bool) {
         self.preserve_order(io, group);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
-            replica.read(
-                &mut self.shared.context(io),
-                waiter,
-                query,
-                ordered,
-                Confirmation::for_waiter(&waiter),
-            );
+            let confirmation = Confirmation::for_waiter(&waiter);
+            replica.read(&mut self.shared.context(io), waiter, query, ordered, confirmation);
         } else {
             self.forward(io.env, group, waiter, Request::Read(query));
             if let Waiter::Client(ticket) = waiter {
@@ -203,4 +192,11 @@ pub(crate) fn local_leader<'a>(
         return None;
     }
     replicas.get_mut(group).filter(|replica| replica.is_serving())
+}
+
+#[inline]
+pub(crate) fn encoded(op: &Op<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_op(&mut bytes, op);
+    bytes
 }

@@ -131,7 +131,6 @@ pub(crate) struct ColdValues<'a> {
 
 impl MultiRaft {
     /// The handle of the value cache.
-    #[inline]
     pub(crate) fn cold_values(&mut self) -> ColdValues<'_> {
         let Self { replicas, shared, view, .. } = self;
         ColdValues { replicas, shared, view }
@@ -155,11 +154,9 @@ impl MultiRaft {
             Some(DiskRead::Load(group)) => {
                 self.step_snapshot_loader(io, group, |load, _| load.handle_opened(token, file.ok()))
             }
-            Some(DiskRead::Adoption(group)) => self
-                .replica_mut(group)
-                .into_iter()
-                .zip([file])
-                .for_each(|(it, file)| it.snapshots.adopt(&mut it.machine, token, file.ok())),
+            Some(DiskRead::Adoption(group)) if let Some(it) = self.replica_mut(group) => {
+                it.snapshots.adopt(&mut it.machine, token, file.ok())
+            }
             _ => {}
         }
     }

@@ -33,12 +33,8 @@ impl Node {
             Outcome::Done(reply) => Ok(reply),
             Outcome::Fetched(values) => {
                 if let Waiter::Fetch { txn, round, part, .. } = waiter {
-                    self.coordinator.handle_occ_values(
-                        io,
-                        &mut self.raft,
-                        QuestionId { txn, round, part },
-                        *values,
-                    );
+                    let question = QuestionId { txn, round, part };
+                    self.coordinator.handle_occ_values(io, &mut self.raft, question, *values);
                 }
                 return;
             }

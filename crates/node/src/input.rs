@@ -185,7 +185,8 @@ impl Node {
             PeerMessage::RunReply(reply) => self.coordinator.queue_run_reply(reply),
 
             PeerMessage::Accesses(it) => {
-                self.raft.replicas_mut().handle_accesses(io.env, self.raft.view().local_group, &it)
+                let group = self.raft.view().local_group;
+                self.raft.replicas_mut().handle_accesses(io.env, group, &it)
             }
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)

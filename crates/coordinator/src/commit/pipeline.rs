@@ -262,7 +262,7 @@ impl Pipeline {
     /// Counts the estimated size of a reply. Values of unknown size matter only under a memory cap.
     pub fn expect_reply(&mut self, env: &Env, size: ReadSize) {
         self.expected_reply_bytes = self.expected_reply_bytes.saturating_add(size.bytes);
-        self.guessed_values += if env.reply_window_bytes().is_some() { size.unknown_keys } else { 0 };
+        self.guessed_values += if env.reply_budget_bytes().is_some() { size.unknown_keys } else { 0 };
     }
 
     /// Appends a command that is split by shard.

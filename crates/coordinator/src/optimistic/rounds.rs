@@ -14,7 +14,7 @@ use shard::workspace::needs::Needs;
 use shard::workspace::read_set::FetchedKey;
 use std::collections::BTreeMap;
 
-const ROUNDS_PER_WINDOW: u64 = 2;
+const ROUNDS_PER_BUDGET: u64 = 2;
 
 /// Up to this many rounds of small values count against the timeout. If so few rounds are slow, they must be
 /// waiting for a leader or a lock.
@@ -53,8 +53,8 @@ impl LaterRounds {
     /// Reduces `needs` to the keys of one round, and returns the rest.
     pub(super) fn split_off(env: &Env, raft: &MultiRaft, copies: &Copies, needs: &mut Needs) -> Self {
         let mut later = Self::default();
-        let Some(window) = env.reply_window_bytes() else { return later };
-        let (round_bytes, mut known_bytes, mut unknown) = (window / ROUNDS_PER_WINDOW, 0, Vec::new());
+        let Some(budget) = env.reply_budget_bytes() else { return later };
+        let (round_bytes, mut known_bytes, mut unknown) = (budget / ROUNDS_PER_BUDGET, 0, Vec::new());
         later.needs.keys = BTreeMap::from_iter(needs.keys.extract_if(.., |name @ (database, key), level| {
             let group = raft.view().group_of(*database, key);
             if *level <= FetchLevel::Metadata || raft.is_serving(group) {

@@ -220,12 +220,12 @@ impl Coordinator {
         if behind_output.is_empty() || !self.events.is_empty() {
             return;
         }
-        let (now, window) = (io.env.now(), io.env.reply_window_bytes().unwrap_or(u64::MAX));
+        let (now, budget) = (io.env.now(), io.env.reply_budget_bytes().unwrap_or(u64::MAX));
         *output_polled_at = now;
         behind_output.retain(|id| {
             let Some(queue) = all.get_mut(id) else { return false };
             let must_wait = now.since(queue.since) < io.env.config().request_timeout / 2
-                && matches!(queue.owner, OccOwner::Client(ticket) if io.replies.unsent_bytes(ticket) as u64 > window);
+                && matches!(queue.owner, OccOwner::Client(ticket) if io.replies.unsent_bytes(ticket) as u64 > budget);
             if !must_wait {
                 queue.since = now;
                 ready.push(*id);

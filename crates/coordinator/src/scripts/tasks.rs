@@ -176,7 +176,7 @@ impl Scripts {
             script_micros: time.0 * 1000,
             is_batch: false,
             reports_step_needs: false,
-            batch_write_bytes_max: raft.memory().write_window_left(database, env.peers().len() + 1),
+            batch_write_bytes_max: raft.memory().growth_quota_left(database, env.peers().len() + 1),
             inline_instructions_max: env.config().inline_instructions_max,
             allowance: raft.memory().fit_to_resident(env, raft.memory().allowance(env)),
             databases: databases

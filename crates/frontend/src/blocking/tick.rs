@@ -101,13 +101,10 @@ impl Blocking<'_> {
             command.attempt_id,
             command.attempt_since.is_some_and(|since| now.since(since) >= attempt_timeout),
         );
+        let lacks_majority = |group| self.raft.leaders().lacks_majority(self.env, group);
         let lacks_quorum = is_late
             && command.spec.is_write()
-            && self
-                .blocked
-                .attempt_groups(self.raft, id)
-                .into_iter()
-                .any(|group| self.raft.leaders().lacks_majority(self.env, group));
+            && self.blocked.attempt_groups(self.raft, id).into_iter().any(lacks_majority);
         let io = &mut Io::new(self.env, self.connections);
         if lacks_quorum && attempt_id.is_none_or(|it| self.coordinator.detach_occ_commit(io, self.raft, it)) {
             self.abandon_attempt(id);

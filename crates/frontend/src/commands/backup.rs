@@ -116,12 +116,8 @@ impl BackupCommands<'_> {
                 let ticket = self.connections.ticket(connection, Some(group));
                 self.connections.suspend(connection);
                 let io = &mut Io::new(self.env, self.connections);
-                self.raft.write(
-                    io,
-                    group,
-                    Waiter::Client(ticket),
-                    &Op::RaiseRevisions(base::Revision(floor)),
-                );
+                let op = Op::RaiseRevisions(base::Revision(floor));
+                self.raft.write(io, group, Waiter::Client(ticket), &op);
             }
             [step, change] if is(step, "catalog") => {
                 let change = BackupChange::from_bytes(Bytes::copy_from_slice(change)).ok();

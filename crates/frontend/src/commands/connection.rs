@@ -121,12 +121,8 @@ impl Frontend<'_> {
         let index = client.database();
         let id = public_id(self.env, self.raft, id);
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
-        let zone = self
-            .env
-            .config()
-            .zone
-            .clone()
-            .or_else(|| self.raft.catalog()?.zone_of(self.env.me()).map(String::from));
+        let recorded = || self.raft.catalog()?.zone_of(self.env.me()).map(String::from);
+        let zone = self.env.config().zone.clone().or_else(recorded);
         self.reply(connection).with(|reply| {
             reply.map(7 + usize::from(mode.is_some()) + usize::from(zone.is_some()));
             for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {

@@ -44,9 +44,8 @@ impl Connections {
 pub(crate) fn prefetch_keys(raft: &MultiRaft, database: DatabaseId, keys: &[&[u8]]) {
     let prefetches = std::array::from_fn(|index| {
         let key = keys.get(index).filter(|key| !key.is_empty())?;
-        let replica = raft
-            .replica(raft.view().group_of(database, key))
-            .filter(|it| raft.view().reads.at_followers || it.is_serving())?;
+        let replica = raft.replica(raft.view().group_of(database, key));
+        let replica = replica.filter(|it| raft.view().reads.at_followers || it.is_serving())?;
         replica.machine().keyspace()?.prefetch(database, key)
     });
     prefetch_batch(&prefetches, false);

@@ -234,12 +234,8 @@ impl<'a> Inspector<'a> {
 
     fn is_empty(&self, meta: &Catalog, status: &Status) -> bool {
         // Only a replica that serves has applied its whole log.
-        let is_complete = self
-            .raft
-            .replicas()
-            .states()
-            .iter()
-            .all(|replica| replica.active().is_some_and(Replica::is_serving));
+        let states = self.raft.replicas().states();
+        let is_complete = states.iter().all(|replica| replica.active().is_some_and(Replica::is_serving));
         status.ready
             && is_complete
             && status.databases.is_empty()

@@ -108,11 +108,8 @@ impl ShardReader<'_> {
     pub(super) fn forward_waiting_reads(&mut self, connection: ConnectionId, group: GroupId) {
         if let Some(client) = self.connections.at(connection).filter(|it| it.reads_at_follower(group)) {
             let client = client.id();
-            self.raft.followers().forward_waiting_reads(
-                &mut Io::new(self.env, self.connections),
-                group,
-                client,
-            );
+            let io = &mut Io::new(self.env, self.connections);
+            self.raft.followers().forward_waiting_reads(io, group, client);
         }
     }
 

@@ -27,13 +27,9 @@ impl ShardReader<'_> {
         split: &Split<'_>,
     ) -> bool {
         let can_hold = self.connections.at(connection).is_some_and(Client::can_hold_reply);
-        let is_local = |group| {
-            if can_hold {
-                self.raft.is_serving(group)
-            } else {
-                self.raft.replicas().is_leased(self.env, group)
-            }
-        };
+        let replicas = self.raft.replicas();
+        let is_local =
+            |group| if can_hold { replicas.is_serving(group) } else { replicas.is_leased(self.env, group) };
         if !split.groups().all(is_local) {
             return false;
         }

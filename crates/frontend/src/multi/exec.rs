@@ -151,12 +151,8 @@ impl Frontend<'_> {
         if !self.state.tracking.is_empty() {
             self.invalidator().track_transaction(connection, database, &queued);
         }
-        let epoch = self.state.swaps.client_epoch(
-            self.connections,
-            self.raft,
-            connection,
-            self.raft.database(database).unwrap_or_default(),
-        );
+        let id = self.raft.database(database).unwrap_or_default();
+        let epoch = self.state.swaps.client_epoch(self.connections, self.raft, connection, id);
         for part in shards.values_mut() {
             part.epoch = epoch;
             part.commands.iter_mut().for_each(|command| command.epoch = epoch);

@@ -56,10 +56,8 @@ impl Frontend<'_> {
             );
         }
         let (index, protocol) = (client.database(), client.protocol());
-        let database = self
-            .raft
-            .database(index)
-            .ok_or_else(|| self.raft.replicas().missing_database_error(index).into_owned())?;
+        let missing = || self.raft.replicas().missing_database_error(index).into_owned();
+        let database = self.raft.database(index).ok_or_else(missing)?;
         let ticket = self.connections.suspend_for_reply(connection);
         let arguments = arguments.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let io = &mut Io::new(self.env, self.connections);

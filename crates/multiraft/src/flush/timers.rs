@@ -40,13 +40,11 @@ struct ReplicaTimer {
 
 impl MultiRaft {
     /// The replicas' deadlines, to switch expiry on and off.
-    #[inline]
     pub fn timers_mut(&mut self) -> &mut Timers {
         &mut self.timers
     }
 
     /// The replicas' deadlines, and the switches of expiry.
-    #[inline]
     pub fn timers(&self) -> &Timers {
         &self.timers
     }

@@ -128,9 +128,8 @@ impl Followers<'_> {
             })
         };
         let work = parts.iter().map(|(group, part)| (*group, Work::Operations(part.operations.clone())));
-        parts
-            .iter()
-            .all(|(group, part)| self.replicas.follower(self.view, *group).is_some() && is_plain(part))
+        let follows = |group| self.replicas.follower(self.view, group).is_some();
+        parts.iter().all(|(group, part)| follows(*group) && is_plain(part))
             && self.begin_cut(env, waiter, work.collect())
     }
 

@@ -126,7 +126,7 @@ impl Forwarder {
 /// The outcome of a request that isn't repeated. Under a memory cap, a read may have been rejected for lack
 /// of memory instead of a lock.
 fn give_up(env: &Env, body: &ForwardOp) -> Outcome {
-    let may_lack_memory = matches!(body, ForwardOp::Read { .. }) && env.reply_window_bytes().is_some();
+    let may_lack_memory = matches!(body, ForwardOp::Read { .. }) && env.reply_budget_bytes().is_some();
     Outcome::Rejected(if may_lack_memory { RequestError::QueueTimedOut } else { RequestError::KeyHeld })
 }
 

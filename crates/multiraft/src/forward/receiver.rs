@@ -113,13 +113,8 @@ impl Replica {
                         // Log the rejection if possible: each unlogged rejection would stall the session for
                         // a round trip.
                         let is_logged = is_retry || !cx.env.disk().is_full();
-                        self.reject_write(
-                            cx,
-                            waiter,
-                            RequestId { session, sequence, watermark },
-                            is_logged,
-                            rejection,
-                        );
+                        let id = RequestId { session, sequence, watermark };
+                        self.reject_write(cx, waiter, id, is_logged, rejection);
                     }
                     ForwardOp::Read { .. } => cx.complete(self.group, waiter, rejection),
                 }
@@ -146,13 +141,8 @@ impl Replica {
                     base::mark!("resent_write_awaits_disk_space");
                     state.rejected.remove(&sequence);
                     let rejection = Outcome::Rejected(RequestError::Locked);
-                    return self.reject_write(
-                        cx,
-                        waiter,
-                        RequestId { session, sequence, watermark },
-                        true,
-                        rejection,
-                    );
+                    let id = RequestId { session, sequence, watermark };
+                    return self.reject_write(cx, waiter, id, true, rejection);
                 }
                 cx.complete(self.group, waiter, outcome);
             }
@@ -219,13 +209,8 @@ impl Replica {
 
     /// Resumes the sessions that were blocked by a lock or their link.
     pub(crate) fn resume_sessions(&mut self, cx: &mut Context) {
-        let nodes: Vec<NodeId> = self
-            .sessions
-            .0
-            .iter()
-            .filter(|(_, state)| !state.queued.is_empty())
-            .map(|(node, _)| *node)
-            .collect();
+        let queued = self.sessions.0.iter().filter(|(_, state)| !state.queued.is_empty());
+        let nodes = Vec::from_iter(queued.map(|(node, _)| *node));
         for node in nodes {
             while let Some(request) =
                 self.sessions.0.get_mut(&node).and_then(|state| state.queued.pop_front())

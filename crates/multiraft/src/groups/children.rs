@@ -84,12 +84,8 @@ impl Children {
             {
                 let has_log =
                     parent.snapshot().index < child.snapshot().index && !parent.snapshots.is_installing();
-                base::invariant!(
-                    "a child without a snapshot has its parent's log",
-                    has_log,
-                    "{}",
-                    child.group
-                );
+                let group = child.group;
+                base::invariant!("a child without a snapshot has its parent's log", has_log, "{group}");
             }
         }
     }
@@ -100,10 +96,8 @@ impl MultiRaft {
     /// must wait for locks. The leader then admits no new transactions before `until`.
     pub fn try_split(&mut self, io: &mut Io, open: OpenSplit, until: Time) -> bool {
         let slots: Option<SlotRange> = self.view.slots.ranges_of(open.parent).next();
-        self.replicas
-            .get_mut(open.parent)
-            .zip(slots)
-            .is_some_and(|(it, slots)| it.try_split(&mut self.shared.context(io), open, slots, until))
+        let Some((parent, slots)) = self.replicas.get_mut(open.parent).zip(slots) else { return false };
+        parent.try_split(&mut self.shared.context(io), open, slots, until)
     }
 
     /// Gives the detached halves to their replicas, or frees them.
@@ -130,10 +124,9 @@ impl MultiRaft {
         let id = members.on_node(io.env.me()).filter(|_| source.is_some());
         if !id.is_some_and(|id| self.ensure_blank(io, child, id)) {
             base::mark!("half_dropped");
-            self.replica_mut(parent)
-                .into_iter()
-                .zip([machine])
-                .for_each(|(it, half)| it.machine.discard(half));
+            if let Some(parent) = self.replica_mut(parent) {
+                parent.machine.discard(machine);
+            }
             if self.replica(child).is_none_or(|replica| replica.machine.keyspace().is_none()) {
                 self.shared.observers.report_gap(REPLICA_GONE);
             }

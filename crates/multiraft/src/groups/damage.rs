@@ -77,11 +77,8 @@ impl MultiRaft {
     /// A replica that has moved to another node gets no successor here, and would keep the log from being
     /// recycled.
     pub(crate) fn check_damaged_memberships(&mut self, env: &mut Env) {
-        for (group, replica) in self
-            .replicas
-            .damaged_replicas()
-            .filter(|(group, id)| self.identity.is_unwanted(&self.replicas, *group, *id))
-        {
+        let is_unwanted = |&(group, id): &_| self.identity.is_unwanted(&self.replicas, group, id);
+        for (group, replica) in self.replicas.damaged_replicas().filter(is_unwanted) {
             if let Some(leader) = self.leader_of(env, group) {
                 env.send(leader, &PeerMessage::CheckMembership { group, replica });
             }

@@ -32,7 +32,6 @@ pub struct LocalGroup<'a> {
 
 impl MultiRaft {
     /// The handle of the local group.
-    #[inline]
     pub fn local_group(&mut self) -> LocalGroup<'_> {
         LocalGroup { replica: self.replicas.get_mut(self.view.local_group), shared: &mut self.shared }
     }

@@ -67,11 +67,10 @@ impl Replicas {
 
     /// Each replicated group's applied index and state digest, for the simulator's checkers.
     pub fn digests(&self) -> Vec<(GroupId, Index, u64)> {
-        self.iter()
-            .filter(|replica| !replica.id().is_local() && !matches!(replica.machine.state(), State::Blank))
-            .filter_map(|replica| {
-                Some((replica.group, replica.machine.applied(), replica.machine.try_digest().ok()?))
-            })
+        let shared =
+            self.iter().filter(|it| !it.id().is_local() && !matches!(it.machine.state(), State::Blank));
+        shared
+            .filter_map(|it| Some((it.group, it.machine.applied(), it.machine.try_digest().ok()?)))
             .collect()
     }
 

@@ -6,6 +6,7 @@
 //! catalog stays readable, since the node couldn't forward commands without it.
 
 use super::{MultiRaft, REPLICA_GONE, ReplicaState};
+use crate::replica::Replica;
 use base::{GroupId, ReplicaId};
 use env::api::Level;
 use env::{Env, Io};
@@ -14,10 +15,7 @@ impl MultiRaft {
     /// Quarantines the replicas that have found a contradiction since the last tick.
     pub(crate) fn tick_quarantine(&mut self, io: &mut Io) {
         let found = self.due_replicas().filter(|replica| replica.raft.is_contradicted());
-        let found: Vec<GroupId> = found
-            .map(|replica| replica.group)
-            .filter(|group| !self.identity.is_quarantined(*group))
-            .collect();
+        let found = Vec::from_iter(found.map(Replica::group).filter(|it| !self.identity.is_quarantined(*it)));
         for &group in &found {
             self.identity.set_quarantined(group, true);
             self.shared.wake(group);
@@ -61,10 +59,8 @@ impl MultiRaft {
         path: &str,
     ) -> Result<ReplicaId, String> {
         let replica = self.check_rebuild(env, group)?;
-        env.log(
-            Level::Warn,
-            format!("this node's replica of {group} is rebuilt on request; its files are in {path}"),
-        );
+        let text = format!("this node's replica of {group} is rebuilt on request; its files are in {path}");
+        env.log(Level::Warn, text);
         if self.identity.set_quarantined(group, false) {
             self.destroy_replica(env, group, replica);
         }

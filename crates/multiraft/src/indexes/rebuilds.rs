@@ -38,12 +38,8 @@ impl MultiRaft {
     pub(crate) fn tick_established_indexes(&mut self) {
         let newest = self.indexing.newest_id();
         if let Some(known) = self.shared.searches.established.newest.filter(|known| *known < newest) {
-            let first = self
-                .replicas
-                .iter()
-                .flat_map(|it| self.indexes().incomplete(it))
-                .filter(|id| *id > known)
-                .min();
+            let incomplete = self.replicas.iter().flat_map(|it| self.indexes().incomplete(it));
+            let first = incomplete.filter(|id| *id > known).min();
             self.shared.searches.established.newest = Some(first.map_or(newest, |first| first - 1));
         }
     }

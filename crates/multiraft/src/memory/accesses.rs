@@ -3,6 +3,7 @@
 //! eviction on one node deletes the key everywhere.
 
 use super::Memory;
+use super::budgets::Victims;
 use crate::follower_reads::Follower;
 use crate::groups::{MultiRaft, Replicas};
 use crate::replica::is_shard;
@@ -37,10 +38,8 @@ impl MultiRaft {
     /// Sends the reads of available databases since the last tick, while a limit and a policy need them.
     pub(crate) fn tick_accesses(&mut self, env: &mut Env) {
         let memory = &self.shared.memory;
-        let evicts_by_usage = memory
-            .all_limits()
-            .flat_map(|it| memory.victims_of(it))
-            .any(|it| matches!(it.policy.strategy, Some(Lru | Lfu)));
+        let is_by_usage = |it: Victims| matches!(it.policy.strategy, Some(Lru | Lfu));
+        let evicts_by_usage = memory.all_limits().flat_map(|it| memory.victims_of(it)).any(is_by_usage);
         self.shared.memory.access_reports =
             AccessReports { are_needed: evicts_by_usage, reads_before: follower_reads(env) };
         let is_wanted = evicts_by_usage && self.view.gossip_members.len() > 1;

@@ -84,10 +84,8 @@ impl Budgets {
         for (id, budget) in
             self.databases.iter_mut().filter(|(_, budget)| budget.bytes > 0 || budget.is_local)
         {
-            let pending = replica
-                .into_iter()
-                .flat_map(|it| it.proposals.memory())
-                .filter_map(|it| it.of_databases.get(id));
+            let pending = replica.into_iter().flat_map(|it| it.proposals.memory());
+            let pending = pending.filter_map(|it| it.of_databases.get(id));
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
             let parts = [replica.map_or(0, |replica| replica.machine.memory_bytes_of(*id)), growth, freed];
             budget.counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
@@ -217,10 +215,8 @@ impl Memory {
                 // Each engine has a whole local or available database.
                 let shares = if is_consistent(record.id) { engines } else { 1 };
                 let (bytes, title) = (options.maxmemory.div_ceil(shares), format!("{}{name}", index.0));
-                databases.insert(
-                    record.id,
-                    Budget { bytes, policy: options.policy, is_local, title, ..Budget::default() },
-                );
+                let budget = Budget { bytes, policy: options.policy, is_local, title, ..Budget::default() };
+                databases.insert(record.id, budget);
             }
         }
         let cache_bytes = env.config().value_cache.map_or(0, |cache| cache.bytes);

@@ -237,10 +237,8 @@ impl Memory {
     fn cause_of_full_memory(&self, env: &Env) -> String {
         let (data_bytes, mib) = (self.capped_bytes(env), |bytes: u64| bytes.div_ceil(1 << 20));
         if self.is_full_of_data(env) {
-            return format!(
-                "this node's data needs a memory cap above {} MiB",
-                mib(env.config().cap_for_data(data_bytes))
-            );
+            let cap = mib(env.config().cap_for_data(data_bytes));
+            return format!("this node's data needs a memory cap above {cap} MiB");
         }
         format!(
             "this node's data takes {} MiB of its {} MiB of resident memory. The rest belongs to clients, to requests \
@@ -256,11 +254,8 @@ impl Memory {
         if node == env.me() {
             return Health { disk_full: env.disk().lacks_space(), memory_free: self.free_bytes(env) };
         }
-        env.peers()
-            .get(&node)
-            .filter(|_| env.is_connected(node))
-            .map(|peer| peer.health())
-            .unwrap_or_default()
+        let peer = env.peers().get(&node).filter(|_| env.is_connected(node));
+        peer.map(|peer| peer.health()).unwrap_or_default()
     }
 
     /// Whether any node's capacity may be a reason to reject a write.

@@ -7,9 +7,10 @@
 
 use super::budgets::{Limit, Victims};
 use super::{MemoryView, OVERSHOOT_BYTES_MAX};
-use crate::groups::{MultiRaft, ReplicaState, Replicas};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::shared::Shared;
+use crate::submit::encoded;
 use base::{DatabaseId, Duration, GroupId, NodeId, Revision, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::RESTORE_KEY;
@@ -20,7 +21,7 @@ use env::request::Waiter;
 use env::{Env, Io};
 use keyspace::Keyspace;
 use keyspace::eviction::{Among, Candidate};
-use shard::op::{Evicted, Op, encode_op};
+use shard::op::{Evicted, Op};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The capacity of the eviction pool.
@@ -74,7 +75,7 @@ struct Chosen(BTreeMap<(usize, DatabaseId), BTreeSet<Bytes>>);
 
 /// The state needed to choose victims.
 struct Search<'a> {
-    replicas: &'a [ReplicaState],
+    replicas: &'a Replicas,
     led: &'a [LedShard],
     among: Among<'a>,
     samples: u32,
@@ -155,10 +156,8 @@ impl Evictor<'_> {
         let quota = &memory.quotas.all[at];
         let has_database = |database| memory.is_among(victims, database);
         let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
-        let led = quota
-            .groups
-            .iter()
-            .filter_map(|group| self.replicas.get(*group).filter(|it| it.may_evict(io.env)));
+        let led =
+            quota.groups.iter().filter_map(|it| self.replicas.get(*it)).filter(|it| it.may_evict(io.env));
         let is_spared = |it: &Replica| quota.floors.spares(it.group, memory.kept_bytes(quota.limit, it));
         let has_keys = |it: &Replica| {
             it.machine
@@ -178,17 +177,15 @@ impl Evictor<'_> {
         let awaits_peer = quota.node == io.env.me() && self.awaits_peer_eviction(io.env, among);
         let mut excess =
             if awaits_peer { quota.own_excess(memory.next_growth) } else { quota.excess(memory.next_growth) };
+        let step = (quota.node, victims.limit, victims.policy.name, victims.is_own);
         let mut search = Search {
-            replicas: self.replicas.states(),
+            replicas: self.replicas,
             led: &led,
             among,
             samples: memory.limits.samples,
             now,
             rng: io.env.rng(),
-            pool: self
-                .eviction_pools
-                .entry((quota.node, victims.limit, victims.policy.name, victims.is_own))
-                .or_default(),
+            pool: self.eviction_pools.entry(step).or_default(),
         };
         let mut taken = Chosen::default();
         while excess > 0 && count < KEYS_MAX && (count < keys_max || excess > OVERSHOOT_BYTES_MAX) {
@@ -220,14 +217,10 @@ impl Evictor<'_> {
     fn propose_eviction(&mut self, io: &mut Io, index: usize, victims: &[Victim]) {
         let Some(replica) = self.replicas.get_mut(GroupId(index as u32)) else { return };
         for victim in victims {
-            replica.proposals.mark_removing(
-                &mut self.shared.context(io),
-                (victim.database, victim.key.clone()),
-                victim.memory_bytes,
-            );
+            let key = (victim.database, victim.key.clone());
+            replica.proposals.mark_removing(&mut self.shared.context(io), key, victim.memory_bytes);
         }
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, &Op::Evict(victims.iter().map(Victim::log_entry).collect()));
+        let bytes = encoded(&Op::Evict(victims.iter().map(Victim::log_entry).collect()));
         replica.write_encoded(&mut self.shared.context(io), Waiter::None, None, &bytes);
     }
 }
@@ -295,7 +288,7 @@ impl EvictionPool {
 
 impl<'a> Search<'a> {
     fn replica(&self, index: usize) -> Option<&'a Replica> {
-        self.replicas.get(index)?.active()
+        self.replicas.get(GroupId(index as u32))
     }
 
     /// The next victim: an expired key if there is one, otherwise the policy's choice.

@@ -163,9 +163,8 @@ impl Memory {
     /// Whether the entries of some group may get grants.
     #[inline]
     pub fn may_grant(&self, env: &Env) -> bool {
-        (env.config().memory_cap_bytes.is_some()
-            || env.has_constrained_peer()
-            || env.config().starves_entries)
+        let config = env.config();
+        (config.memory_cap_bytes.is_some() || env.has_constrained_peer() || config.starves_entries)
             && env.supports(Feature::Grants)
     }
 

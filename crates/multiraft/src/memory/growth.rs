@@ -45,10 +45,8 @@ impl MultiRaft {
                 return Growth::Computed(0);
             }
             _ if copies_keys(spec, args) => {
-                return self
-                    .memory_view()
-                    .source_bytes(database, spec, args)
-                    .map_or(Growth::Unknown, Growth::Computed);
+                let sources = self.memory_view().source_bytes(database, spec, args);
+                return sources.map_or(Growth::Unknown, Growth::Computed);
             }
             (_, Group::Bloom) if spec.name == "bf.reserve" => {
                 bytes + filter_bytes(args[2], args[3]).unwrap_or(0)
@@ -70,11 +68,8 @@ impl MemoryView<'_> {
             let machine = &self.replicas.get(self.view.group_of(database, key))?.machine;
             Some(machine.keyspace()?.candidate(database, key, machine.time()).map_or(0, |it| it.memory_bytes))
         };
-        spec.key_refs(args)
-            .iter()
-            .filter(|it| it.flags.has(KeyFlags::RO))
-            .map(|it| size(args[it.index]))
-            .sum()
+        let keys = spec.key_refs(args);
+        keys.iter().filter(|it| it.flags.has(KeyFlags::RO)).map(|it| size(args[it.index])).sum()
     }
 }
 

@@ -53,10 +53,8 @@ impl Memory {
         let keyspace = replica.machine.keyspace().filter(|_| self.is_limited())?;
         self.victims_of(limit).into_iter().find_map(|victims| {
             let has_database = |database| self.is_among(victims, database);
-            let count = evictable_keys(
-                keyspace,
-                Among { volatile: victims.policy.volatile, has_database: &has_database },
-            );
+            let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
+            let count = evictable_keys(keyspace, among);
             (count > 0).then_some((victims, count))
         })
     }

@@ -64,17 +64,17 @@ impl Memory {
     /// The bytes of writes to a database that each of `gateways` nodes may have in flight, if a limit applies
     /// to the database. No leader knows what the other leaders are proposing, so this budget bounds the
     /// overshoot.
-    pub fn write_window(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
+    pub fn growth_quota(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
         let concerned = self.quotas.all.iter().filter(|it| self.counts_for(it.limit, database));
         let room =
             concerned.map(|it| it.bytes.saturating_sub(it.used()) / FREE_SHARE + it.bytes / IN_FLIGHT_SHARE);
         Some((room.min()? / gateways as u64).max(IN_FLIGHT_BYTES_MIN))
     }
 
-    /// The part of `write_window` that the operations pending at this node's leaders leave, but at least a
+    /// The part of `growth_quota` that the operations pending at this node's leaders leave, but at least a
     /// quarter.
-    pub fn write_window_left(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
-        let budget = self.write_window(database, gateways)?;
+    pub fn growth_quota_left(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
+        let budget = self.growth_quota(database, gateways)?;
         Some(budget.saturating_sub(self.pending_growth).max(budget / 4))
     }
 
@@ -275,8 +275,6 @@ fn own_share(parts: &[(GroupId, bool, DataUsage)]) -> Option<f64> {
         let priority = f64::from(if part.priority == 0 { highest } else { part.priority });
         part.candidates as f64 * priority * priority
     };
-    Some(
-        parts.iter().filter(|(_, is_own, _)| *is_own).map(weight).sum::<f64>()
-            / parts.iter().map(weight).sum::<f64>(),
-    )
+    let own: f64 = parts.iter().filter(|(_, is_own, _)| *is_own).map(weight).sum();
+    Some(own / parts.iter().map(weight).sum::<f64>())
 }

@@ -2,12 +2,13 @@
 
 use super::Observers;
 use crate::shared::Context;
+use crate::submit::encoded;
 use base::{GroupId, Index, Time};
 use bytes::Bytes;
 use env::Env;
 use env::request::{ReplyTicket, Waiter};
 use env::trace::record::{Kind, TraceEvent};
-use shard::op::{BatchReader, encode_op};
+use shard::op::BatchReader;
 
 impl Observers {
     /// Queues a completed operation for the slow log if it was slow. `timeline` holds the operation's trace
@@ -54,22 +55,19 @@ pub(crate) fn record_slow_batch(
     waiters: &[Waiter],
     proposed: (GroupId, Time, Index),
 ) {
-    let Some(threshold) = cx.env.config().slow_log_threshold else { return };
-    let now = cx.env.now();
-    let is_slow = |waiter: &Waiter| matches!(waiter, Waiter::Client(ticket) | Waiter::Exec(ticket) if now.since(ticket.since()) >= threshold);
+    let (env, observers) = (&*cx.env, &mut cx.shared.observers);
+    let is_slow = |waiter: &Waiter| slow_client(env, *waiter).is_some();
     // Decode the batch only if it has a slow operation.
-    if !waiters.iter().any(is_slow) {
+    if env.config().slow_log_threshold.is_none() || !waiters.iter().any(is_slow) {
         return;
     }
     let Ok(mut reader) = BatchReader::new(batch) else { return };
     for waiter in waiters {
         let Ok(Some((_, op))) = reader.next() else { return };
         if is_slow(waiter) {
-            let mut bytes = Vec::new();
-            encode_op(&mut bytes, &op);
             let (group, since, index) = proposed;
-            let events = [(since, Kind::Proposed, index.0), (now, Kind::Committed, index.0)];
-            cx.shared.observers.record_slow(cx.env, group, *waiter, &bytes, &events);
+            let events = [(since, Kind::Proposed, index.0), (env.now(), Kind::Committed, index.0)];
+            observers.record_slow(env, group, *waiter, &encoded(&op), &events);
         }
     }
 }

@@ -63,7 +63,6 @@ pub struct Removals {
 
 impl MultiRaft {
     /// The notices of this node's removal, and the readmitted nodes.
-    #[inline]
     pub fn removals(&self) -> &Removals {
         &self.removals
     }
@@ -79,10 +78,8 @@ impl MultiRaft {
         });
         let Some(catalog) = self.catalog() else { return };
         let is_needed = |node: NodeId| {
-            self.replicas
-                .iter()
-                .filter(|replica| !replica.id().is_local())
-                .any(|replica| replica.raft.membership().on_node(node).is_some())
+            let mut replicated = self.replicas.iter().filter(|replica| !replica.id().is_local());
+            replicated.any(|replica| replica.raft.membership().on_node(node).is_some())
         };
         let (members, departed): (Vec<_>, Vec<_>) = catalog.nodes().iter().partition(|(node, _)| {
             !catalog.is_removed(**node) || is_needed(**node) || self.removals.readmitted.contains_key(node)

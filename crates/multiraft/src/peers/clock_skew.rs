@@ -29,7 +29,6 @@ pub(crate) struct Clocks<'a> {
 
 impl MultiRaft {
     /// The handle that compares the clocks.
-    #[inline]
     pub(crate) fn clocks(&mut self) -> Clocks<'_> {
         let Self { timers, heartbeats, replicas, view, .. } = self;
         Clocks { timers, heartbeats, replicas, view }
@@ -93,11 +92,9 @@ impl Clocks<'_> {
         let (skewed, median, reference) = if is_far_ahead {
             (true, ahead[0], "another node's, and no known clock agrees with it")
         } else {
-            (
-                skewed,
-                median,
-                if correction_ms.is_some() { "the majority's" } else { "those of half of the nodes" },
-            )
+            let reference =
+                if correction_ms.is_some() { "the majority's" } else { "those of half of the nodes" };
+            (skewed, median, reference)
         };
         env.update_local_clock(ClockReadings { ahead_ms: ahead, step_ms_max: self.local_step_ms_max(env) });
         if skewed != env.clock_skewed() {

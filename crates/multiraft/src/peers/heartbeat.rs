@@ -14,7 +14,7 @@ use env::{Env, Io};
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// When the next node heartbeat and the next ping are due.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Heartbeats {
     next_at: Time,
     next_ping: Time,
@@ -23,10 +23,6 @@ pub(crate) struct Heartbeats {
 }
 
 impl Heartbeats {
-    pub(crate) fn new(now: Time) -> Self {
-        Self { next_at: now, next_ping: now, wants_tick: false }
-    }
-
     /// Makes the next heartbeat due at once.
     pub(crate) fn request(&mut self, env: &Env) {
         (self.wants_tick, self.next_at) = (true, env.now());

@@ -46,7 +46,6 @@ pub struct Leaders<'a> {
 
 impl MultiRaft {
     /// The groups' leaders and quorums.
-    #[inline]
     pub fn leaders(&self) -> Leaders<'_> {
         Leaders { hints: &self.shared.leaders, replicas: &self.replicas, view: &self.view }
     }

@@ -100,10 +100,8 @@ impl Replica {
             }
             self.applied_term = entry.term;
             cx.shared.memory.limit_indexes(cx.env, self.group, &mut self.machine);
-            cx.shared
-                .memory
-                .turns
-                .record_applied(self.group, entry.index, || self.machine.prepared_reply_bytes());
+            let prepared_bytes = || self.machine.prepared_reply_bytes();
+            cx.shared.memory.turns.record_applied(self.group, entry.index, prepared_bytes);
             self.follower().serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {

@@ -9,25 +9,19 @@ impl Replica {
             keyspace.check();
         }
         if let Some((keyspace, own)) = self.machine.keyspace().zip(self.machine.ownership()) {
-            base::invariant!(
-                "a shard holds no foreign key",
-                keyspace.is_within(own.slots.first, own.slots.last),
-                "{}",
-                self.group
-            );
+            let is_within = keyspace.is_within(own.slots.first, own.slots.last);
+            base::invariant!("a shard holds no foreign key", is_within, "{}", self.group);
         }
     }
 
     /// Panics if an invariant is broken, naming it.
     pub(crate) fn check(&self) {
         self.txns.participant.check(self.machine.txns());
+        let (group, ours, theirs) = (self.group, self.machine.applied(), self.raft.applied_index());
         base::invariant!(
             "the state machine and Raft agree on the applied index",
-            self.machine.applied() == self.raft.applied_index() || self.is_loading(),
-            "{}: {:?} {:?}",
-            self.group,
-            self.machine.applied(),
-            self.raft.applied_index()
+            ours == theirs || self.is_loading(),
+            "{group}: {ours:?} {theirs:?}"
         );
     }
 }

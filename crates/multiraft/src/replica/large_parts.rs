@@ -106,7 +106,7 @@ pub(super) fn is_oversized_batch(
     part: &Op<'_>,
 ) -> bool {
     condition == CommitCondition::Batch
-        && env.reply_window_bytes().is_some()
+        && env.reply_budget_bytes().is_some()
         && exceeds_batch(whole_size(machine, part))
 }
 
@@ -122,7 +122,7 @@ pub(super) fn refuse_read(
     query: &[u8],
 ) -> Option<ReplyBody> {
     // A request without `shards` has the format from before cluster version 26, which has no refusals.
-    let budget = part.shards.and_then(|_| cx.env.reply_window_bytes())?;
+    let budget = part.shards.and_then(|_| cx.env.reply_budget_bytes())?;
     let is_batch = lock_set::condition_of(query) == Some(CommitCondition::Batch);
     if !is_batch && has_room(cx, part.read, budget, true) {
         return None;

@@ -143,19 +143,19 @@ impl MultiRaft {
             LongWork::Search(waiter, task) => {
                 end_long_read(cx, group, waiter, Outcome::Done(task.into_output()))
             }
-            LongWork::Pin(asker, id, task) => self.indexer().answer_pin(
-                io,
-                asker,
-                PinAnswer { id, has_pin: true, answer: task.into_output() },
-            ),
+            LongWork::Pin(asker, id, task) => {
+                let answer = PinAnswer { id, has_pin: true, answer: task.into_output() };
+                self.indexer().answer_pin(io, asker, answer)
+            }
             LongWork::Digests(asker, id, fork) => send_digests(cx, asker, id, *fork),
             LongWork::Values(id, task) => self.cold_values().handle_task(io, id, task),
             LongWork::Write(index, fork) => {
                 // A snapshot may have replaced the state meanwhile.
-                let replica = self.replicas.get_mut(group);
                 let is_next = |entry: &Entry| entry.index == index;
-                if let Some(replica) =
-                    replica.filter(|replica| replica.unapplied.front().is_some_and(is_next))
+                if let Some(replica) = self
+                    .replicas
+                    .get_mut(group)
+                    .filter(|replica| replica.unapplied.front().is_some_and(is_next))
                 {
                     replica.machine.set_fork(fork);
                     replica.resume_apply(cx);

@@ -54,10 +54,8 @@ impl Members<'_> {
             |new: &ReplicaId| old_replica(new).filter(|old| membership.is_voter(*old)).unwrap_or(*new);
         let voters: Vec<ReplicaId> = wanted.replicas.iter().map(stand_in).collect();
         let all = voters.iter().chain(&wanted.learners);
-        let missing: Vec<ConfigStep> = all
-            .filter(|replica| !membership.contains(**replica) && old_replica(replica).is_none())
-            .map(|replica| ConfigStep::AddLearner(*replica))
-            .collect();
+        let missing = all.filter(|it| !membership.contains(**it) && old_replica(it).is_none());
+        let missing = Vec::from_iter(missing.copied().map(ConfigStep::AddLearner));
         if !missing.is_empty() {
             base::mark!("missing_replicas_become_learners");
             return Some(change(missing));
@@ -66,15 +64,12 @@ impl Members<'_> {
             voters.iter().filter(|replica| !membership.voters.contains(replica)).copied().collect();
         let old_voters: Vec<ReplicaId> =
             membership.voters.iter().filter(|replica| !voters.contains(replica)).copied().collect();
-        let surplus: Vec<ConfigStep> = membership
-            .learners
-            .iter()
-            .filter(|replica| {
-                !wanted.all().any(|wanted| wanted == **replica)
-                    && !self.must_learn_removal(env, wanted, **replica, needs_removed)
-            })
-            .map(|replica| ConfigStep::Remove(*replica))
-            .collect();
+        let is_surplus = |it: &ReplicaId| {
+            !wanted.all().any(|wanted| wanted == *it)
+                && !self.must_learn_removal(env, wanted, *it, needs_removed)
+        };
+        let surplus =
+            Vec::from_iter(membership.learners.iter().copied().filter(is_surplus).map(ConfigStep::Remove));
         if !surplus.is_empty() {
             return Some(change(surplus));
         }

@@ -37,8 +37,7 @@ impl MultiRaft {
 
     /// Makes a leader log an entry soon, whatever the state of its disk and memory.
     pub fn log_tick(&mut self, io: &mut Io, group: GroupId) {
-        let replica = self.replicas.get_mut(group);
-        if let Some(replica) = replica.filter(|replica| replica.is_serving()) {
+        if let Some(replica) = self.replicas.get_mut(group).filter(|replica| replica.is_serving()) {
             replica.write(&mut self.shared.context(io), env::request::Waiter::None, &shard::op::Op::Tick);
         }
     }

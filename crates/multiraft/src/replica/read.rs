@@ -150,11 +150,8 @@ impl Replica {
 
     /// Resubmits a deferred read. Another woken consumer may go before the read again.
     pub(crate) fn retry_read(&mut self, cx: &mut Context, (waiter, query, deferrals_left): DeferredRead) {
-        self.submit_read(
-            cx,
-            Read { waiter, query, deferrals_left, round: None, confirmation: Confirmation::ByLeader },
-            false,
-        );
+        let confirmation = Confirmation::ByLeader;
+        self.submit_read(cx, Read { waiter, query, deferrals_left, round: None, confirmation }, false);
     }
 
     fn submit_read(&mut self, cx: &mut Context, mut read: Read, ordered: bool) {
@@ -256,11 +253,9 @@ impl Replica {
 
 /// Whether a read's reply may depend on the time, even while nothing expires.
 pub(crate) fn shows_time(spec: &Spec) -> bool {
+    let name = || spec.name.split('|').next();
     spec.scope != Scope::Keys
-        || matches!(
-            spec.name.split('|').next(),
-            Some("ttl" | "pttl" | "httl" | "hpttl" | "object" | "xinfo" | "xpending")
-        )
+        || matches!(name(), Some("ttl" | "pttl" | "httl" | "hpttl" | "object" | "xinfo" | "xpending"))
 }
 
 /// Whether the read's client is suspended, so that none of its later commands is dispatched before the reply.
@@ -298,13 +293,8 @@ pub(super) fn execute_read(
     if cx.env.tracer().is_on() {
         cx.env.trace_for(&read.waiter, group, Kind::Read, 0);
     }
-    cx.shared.observers.record_slow(
-        cx.env,
-        group,
-        read.waiter,
-        &read.query,
-        &[(cx.env.now(), Kind::Read, 0)],
-    );
+    let events = [(cx.env.now(), Kind::Read, 0)];
+    cx.shared.observers.record_slow(cx.env, group, read.waiter, &read.query, &events);
     machine.set_clock(cx.env.wall());
     cx.shared.wake_if_indexed(group, machine);
     if let Some(outcome) = run_query(machine, cx, group, &read, op.ok(), time) {
@@ -365,16 +355,11 @@ fn run_query(
             answer_search(machine, cx, group, read.waiter, read.query.slice_ref(question), time)?
         }
         Some(Op::Accumulator(job)) => Outcome::Done(machine.jobs().encode_accumulator(job).into()),
-        Some(Op::Evaluate(evaluation)) => Outcome::Done(
-            machine
-                .evaluate(
-                    &evaluation,
-                    cx.shared.seeded_read_input(cx.env, time, evaluation.seed),
-                    cx.shared.encodings,
-                    cx.shared.observers.event_classes(),
-                )
-                .into(),
-        ),
+        Some(Op::Evaluate(evaluation)) => {
+            let input = cx.shared.seeded_read_input(cx.env, time, evaluation.seed);
+            let classes = cx.shared.observers.event_classes();
+            Outcome::Done(machine.evaluate(&evaluation, input, cx.shared.encodings, classes).into())
+        }
         Some(Op::Fetch(wanted, _)) => {
             machine.fetch(&wanted, time).map_or_else(too_large, |values| Outcome::Fetched(Box::new(values)))
         }

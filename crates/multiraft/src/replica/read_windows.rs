@@ -73,12 +73,10 @@ impl Replica {
         part.token = cx.env.rng().next_u64();
         self.txns.participant.record_result(read, part.token, expires);
         let decoded = self.machine.may_have_cold_values().then(|| lock_set::decode(query)).flatten();
-        let is_cold = decoded.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write())).is_some_and(
-            |(_, it)| {
-                let reader = (self.group, Reader::Coordinator(part));
-                start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time)
-            },
-        );
+        let read_only = decoded.filter(|(_, it)| !it.commands.iter().any(|it| it.spec.is_write()));
+        let reader = (self.group, Reader::Coordinator(part));
+        let is_cold = read_only
+            .is_some_and(|(_, it)| start_if_cold(&mut self.machine, cx, reader, &Op::Transaction(it), time));
         let result = match is_cold {
             true => None,
             false => self.machine.read_part(query, input_of_part(cx, (self.group, part), time)),

@@ -128,12 +128,8 @@ impl Succession<'_> {
     fn with_most_indexes(&mut self, env: &mut Env, voters: Vec<ReplicaId>) -> Vec<ReplicaId> {
         let answers = Vec::from_iter(voters.iter().map(|voter| self.has_own_indexes(env, *voter)));
         let best = Some(answers.contains(&Some(true)));
-        voters
-            .into_iter()
-            .zip(&answers)
-            .filter(|(_, it)| **it == best && !answers.contains(&None))
-            .map(|(voter, _)| voter)
-            .collect()
+        let answered = voters.into_iter().zip(&answers).filter(|_| !answers.contains(&None));
+        answered.filter(|(_, it)| **it == best).map(|(voter, _)| voter).collect()
     }
 
     /// Whether a change must wait because it would replace working voters by voters that are still building
@@ -217,14 +213,10 @@ impl Replica {
         let voters = self.raft.membership().voters.iter().copied();
         let eligible = Vec::from_iter(voters.filter(|voter| self.members().is_eligible(cx.env, *voter)));
         let has_any = !eligible.is_empty();
-        let successor =
-            self.succession().with_most_indexes(cx.env, eligible).into_iter().max_by_key(|replica| {
-                (
-                    !cx.env.is_slow(replica.node),
-                    Some(replica.node) == favored,
-                    self.raft.progress_of(*replica).map(|progress| progress.matched()),
-                )
-            });
+        let successor = self.succession().with_most_indexes(cx.env, eligible).into_iter().max_by_key(|it| {
+            let matched = self.raft.progress_of(*it).map(|progress| progress.matched());
+            (!cx.env.is_slow(it.node), Some(it.node) == favored, matched)
+        });
         match successor {
             Some(_) if !self.txns.close_read_windows(cx.env.now()) => true,
             Some(successor) => self.begin_transfer(cx, successor),

@@ -272,7 +272,6 @@ pub struct Waits<'a> {
 
 impl MultiRaft {
     /// The handle for the waits of blocked commands.
-    #[inline]
     pub fn waits(&mut self) -> Waits<'_> {
         let Self { replicas, shared, .. } = self;
         Waits { replicas, shared }

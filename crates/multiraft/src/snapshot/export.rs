@@ -79,12 +79,8 @@ impl SnapshotStarter<'_> {
         let is_stale = |lease: &mut SnapshotLease| {
             lease.to == to && lease.request.export_id == request.export_id && lease.request != request
         };
-        if self
-            .snapshots
-            .lease
-            .take_if(is_stale)
-            .is_some_and(|lease| self.snapshots.is_writing(lease.snapshot))
-        {
+        let stale = self.snapshots.lease.take_if(is_stale);
+        if stale.is_some_and(|lease| self.snapshots.is_writing(lease.snapshot)) {
             self.snapshots.abort(self.machine, env);
         }
         let snapshot = match (self.snapshots.lease, request.barrier) {

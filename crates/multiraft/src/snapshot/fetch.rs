@@ -162,13 +162,8 @@ impl ChunkFetcher {
                     self.sources.iter().position(|source| *source == from).unwrap_or(self.preferred);
                 return true;
             }
-            env.log(
-                Level::Warn,
-                format!(
-                    "{}: a snapshot chunk arrived corrupt, or belongs to another snapshot at the same index; trying another node",
-                    self.group
-                ),
-            );
+            let text = "a snapshot chunk arrived corrupt, or belongs to another snapshot at the same index";
+            env.log(Level::Warn, format!("{}: {text}; trying another node", self.group));
         }
         pending.denied.insert(from);
         if pending.source == Some(from) {

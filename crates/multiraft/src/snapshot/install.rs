@@ -165,10 +165,8 @@ impl Snapshots {
         if chunk.number == 0
             && !StateMachine::from_header(bytes.clone()).is_ok_and(|machine| machine.applied() == chunk.index)
         {
-            return self.abort_install(
-                env,
-                "its header has the wrong log index, or a format that this release can't read",
-            );
+            let why = "its header has the wrong log index, or a format that this release can't read";
+            return self.abort_install(env, why);
         }
         let op = DiskOp::SnapshotChunk {
             group: self.group,
@@ -340,10 +338,8 @@ impl Replica {
         let record =
             record.filter(|record| record.index == index && record.term == term && !record.chunks.is_empty());
         let Some(record) = record else {
-            cx.env.log(
-                Level::Warn,
-                format!("{}: {from} offered a snapshot without a valid manifest", self.group),
-            );
+            let text = format!("{}: {from} offered a snapshot without a valid manifest", self.group);
+            cx.env.log(Level::Warn, text);
             self.step(cx, Input::SnapshotFailed { index });
             return;
         };

@@ -136,10 +136,8 @@ impl SnapshotLoader {
         let Some(bytes) = bytes.filter(|_| is_valid) else { return LoadProgress::Pending };
         self.fetch = None;
         base::mark!("corrupt_chunk_fetched_from_peer");
-        env.log(
-            Level::Warn,
-            format!("{}: a chunk of its snapshot was corrupt; it was repaired from node {from}", self.group),
-        );
+        let text = "a chunk of its snapshot was corrupt; it was repaired from node";
+        env.log(Level::Warn, format!("{}: {text} {from}", self.group));
         let (snapshot, number) = (self.record.id(), self.next);
         let op = DiskOp::SnapshotChunk { group: self.group, snapshot, number, bytes: bytes.clone() };
         env.append_to_wal(op);
@@ -154,11 +152,8 @@ impl SnapshotLoader {
                     machine.init_local_group();
                 } else if let Some((keyspace, cache)) = machine.keyspace_mut().zip(env.config().value_cache) {
                     keyspace.enable_value_cache(cache.value_bytes_min, env.config().bugs.values);
-                    self.reading = Some(open_file(
-                        env,
-                        DiskRead::Load(self.group),
-                        Some((self.group, self.record.id())),
-                    ));
+                    let snapshot = (self.group, self.record.id());
+                    self.reading = Some(open_file(env, DiskRead::Load(self.group), Some(snapshot)));
                 }
                 self.machine = Some(Box::new(machine));
             }),

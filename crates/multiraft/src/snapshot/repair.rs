@@ -48,13 +48,8 @@ impl Snapshots {
         }
         base::mark!("corrupt_chunk_repaired_online");
         let number = chunk.number;
-        env.log(
-            Level::Warn,
-            format!(
-                "{}: chunk {number} of its snapshot was corrupt; it was repaired from node {from}",
-                self.group
-            ),
-        );
+        let text = format!("chunk {number} of its snapshot was corrupt; it was repaired from node {from}");
+        env.log(Level::Warn, format!("{}: {text}", self.group));
         env.append_to_wal(DiskOp::SnapshotChunk {
             group: self.group,
             snapshot: self.newest.id(),
@@ -72,13 +67,7 @@ impl Snapshots {
         self.repair = None;
         self.is_corrupt = true;
         base::mark!("unrepairable_snapshot_recreated");
-        env.log(
-            Level::Warn,
-            format!(
-                "{}: a chunk of its snapshot is corrupt, and no reachable replica has it; a new snapshot takes its \
-                 place",
-                self.group
-            ),
-        );
+        let text = "a chunk of its snapshot is corrupt, and no reachable replica has it";
+        env.log(Level::Warn, format!("{}: {text}; a new snapshot takes its place", self.group));
     }
 }

@@ -124,13 +124,11 @@ pub(crate) struct Timekeeper<'a> {
 
 impl MultiRaft {
     /// The state that this node keeps in its identity record.
-    #[inline]
     pub fn identity(&self) -> &StoredIdentity {
         &self.identity
     }
 
     /// The handle that changes the timing.
-    #[inline]
     pub(crate) fn timekeeper(&mut self) -> Timekeeper<'_> {
         let Self { identity, replicas, timers, view, .. } = self;
         Timekeeper { identity, replicas, timers, view }
@@ -185,14 +183,10 @@ impl Timekeeper<'_> {
             replica.raft.set_timing(now, election_timeout, clock_drift_permille);
         }
         self.timers.update_all(self.replicas, env);
-        env.log(
-            Level::Info,
-            format!(
-                "this node uses the timing that its cluster was created with, not its own flags: an election timeout of {} ms, and a clock \
-                 drift of {clock_drift_permille} permille",
-                election_timeout.as_millis(),
-            ),
-        );
+        let text = "this node uses the timing that its cluster was created with, not its own flags";
+        let (ms, drift) = (election_timeout.as_millis(), clock_drift_permille);
+        let timing = format!("an election timeout of {ms} ms, and a clock drift of {drift} permille");
+        env.log(Level::Info, format!("{text}: {timing}"));
     }
 }
 

@@ -49,10 +49,8 @@ impl StartProgress {
             ));
         }
         if self.total_bytes > bytes_max {
-            env.log(
-                Level::Info,
-                format!("if this node runs out of memory while it loads its data, {advice}"),
-            );
+            let text = format!("if this node runs out of memory while it loads its data, {advice}");
+            env.log(Level::Info, text);
         }
         Ok(())
     }
@@ -69,18 +67,14 @@ impl StartProgress {
         let (loaded, total) = (self.loaded_bytes, self.total_bytes);
         if !is_loaded && replicas.states().iter().any(ReplicaState::is_starting) {
             let percent = loaded * 100 / total.max(1);
-            env.log(
-                Level::Info,
-                format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20),
-            );
+            let text = format!("loading the snapshots and the log: {percent} % of {} MiB", total >> 20);
+            env.log(Level::Info, text);
         } else if env.config().value_cache.is_some() {
             let late =
                 replicas.iter().filter(|it| it.is_slow_to_take_over(env.now()) && !it.values.is_stopped());
             if let count @ 1.. = late.map(|it| it.unapplied_entries()).sum::<u64>() {
-                env.log(
-                    Level::Info,
-                    format!("catching up with writes to cold values: {count} log entries to apply"),
-                );
+                let text = format!("catching up with writes to cold values: {count} log entries to apply");
+                env.log(Level::Info, text);
             }
         }
     }

@@ -56,14 +56,9 @@ impl MultiRaft {
         let encode = |(group, part): (&GroupId, &Transaction<'_>)| {
             let write_set = part.write_set?;
             let mut bytes = Vec::with_capacity(write_set.len() + 16);
-            encode_op(
-                &mut bytes,
-                &Op::Transaction(Transaction {
-                    write_set: Some(write_set),
-                    epoch: part.epoch,
-                    ..Transaction::default()
-                }),
-            );
+            let plain =
+                Transaction { write_set: Some(write_set), epoch: part.epoch, ..Transaction::default() };
+            encode_op(&mut bytes, &Op::Transaction(plain));
             Some((*group, bytes))
         };
         let writes = parts.iter().filter_map(encode).collect();

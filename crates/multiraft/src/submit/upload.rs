@@ -195,11 +195,7 @@ impl Uploads {
         self.is_due = true;
         let flow = self.flows.entry(group).or_default();
         flow.in_flight -= 1;
-        let Some(sender) =
-            self.transfers.get_mut(&transfer).map(|transfer| &mut transfer.senders[position as usize])
-        else {
-            return;
-        };
+        let Some(Transfer { senders, .. }) = self.transfers.get_mut(&transfer) else { return };
         let received = match outcome {
             Outcome::Done(reply) => <[u8; 8]>::try_from(&reply[..]).ok().map(u64::from_le_bytes),
             Outcome::Rejected(error) if !error.is_retryable() && !error.is_no_quorum() => {
@@ -207,7 +203,7 @@ impl Uploads {
             }
             _ => None,
         };
-        if sender.handle_reply(end as usize, received.map(|bytes| bytes as usize)) {
+        if senders[position as usize].handle_reply(end as usize, received.map(|bytes| bytes as usize)) {
             flow.progress_at = cx.env.now();
         }
     }
@@ -309,12 +305,8 @@ impl MultiRaft {
         let (id, grows) = (self.uploads.next_id(io.env), growth_of(op).is_some());
         let sender = Sender::new(group, id, Bytes::new(), encoded.into(), grows);
         let persistent = persistent || matches!(waiter, Waiter::Requeue(_));
-        self.uploads.begin_transfer(
-            &mut self.shared.context(io),
-            waiter,
-            Purpose::Execute { persistent },
-            vec![sender],
-        );
+        let cx = &mut self.shared.context(io);
+        self.uploads.begin_transfer(cx, waiter, Purpose::Execute { persistent }, vec![sender]);
         true
     }
 
@@ -340,16 +332,9 @@ impl MultiRaft {
         if senders.is_empty() {
             return None;
         }
-        let execution_time = execution_time(&senders);
-        Some(UploadedParts {
-            transfer: self.uploads.begin_transfer(
-                &mut self.shared.context(io),
-                waiter,
-                Purpose::Prepare { holds_locks },
-                senders,
-            ),
-            execution_time,
-        })
+        let (execution_time, purpose) = (execution_time(&senders), Purpose::Prepare { holds_locks });
+        let transfer = self.uploads.begin_transfer(&mut self.shared.context(io), waiter, purpose, senders);
+        Some(UploadedParts { transfer, execution_time })
     }
 
     /// Drops a transaction's uploads when it has ended. A Prepare that still arrives is rejected.
@@ -426,16 +411,10 @@ impl MultiRaft {
             transfer.senders.iter_mut().for_each(|sender| sender.tick(io.env.now()));
             self.uploads.is_due = true;
         }
-        let transfers = self
-            .uploads
-            .transfers
-            .iter()
-            .filter(|(_, transfer)| !transfer.is_uploaded && !io.env.just_resumed());
-        let failed: Vec<_> = transfers
-            .filter_map(|(id, transfer)| {
-                Some((*id, self.uploads.failure_of(self.leaders(), io.env, transfer)?))
-            })
-            .collect();
+        let transfers =
+            self.uploads.transfers.iter().filter(|(_, it)| !it.is_uploaded && !io.env.just_resumed());
+        let failure_of = |transfer| self.uploads.failure_of(self.leaders(), io.env, transfer);
+        let failed = Vec::from_iter(transfers.filter_map(|(id, it)| Some((*id, failure_of(it)?))));
         for (id, (group, error)) in failed {
             self.uploads.fail_transfer(&mut self.shared.context(io), id, group, error);
         }

@@ -61,12 +61,8 @@ impl MultiRaft {
             let has_work = state.active_mut().is_some_and(|replica| {
                 let is_busy = replica.is_busy();
                 replica.ticked_at = replica.position();
-                is_busy
-                    || self
-                        .view
-                        .placement
-                        .get(&group)
-                        .is_some_and(|wanted| !replica.is_placed(wanted, &self.view.leaders))
+                let wanted = self.view.placement.get(&group);
+                is_busy || wanted.is_some_and(|wanted| !replica.is_placed(wanted, &self.view.leaders))
             });
             if is_loading || has_work {
                 self.shared.wake(group);

@@ -131,8 +131,9 @@ impl ColdValues<'_> {
         if !self.shared.memory.spills.lags(settings) {
             for group in std::mem::take(&mut self.shared.values.cache.waiting) {
                 self.replicas.resume_snapshot_loader(self.shared, io.env, group);
-                let replica = self.replicas.get_mut(group);
-                if let Some(replica) = replica.filter(|it| it.values.wait == Some(Wait::Room)) {
+                if let Some(replica) =
+                    self.replicas.get_mut(group).filter(|it| it.values.wait == Some(Wait::Room))
+                {
                     replica.resume_apply(&mut self.shared.context(io));
                 }
             }

@@ -19,11 +19,9 @@ impl Admission<'_> {
             return Ok(());
         };
         let values = &cx.shared.values;
-        let is_unspillable =
-            cx.env.disk().lacks_space()
-                && cx.env.config().value_cache.is_some_and(|it| {
-                    cx.shared.memory.spills.unspillable_bytes() > it.bytes.max(it.queue_bytes)
-                });
+        let unspillable = cx.shared.memory.spills.unspillable_bytes();
+        let is_unspillable = cx.env.disk().lacks_space()
+            && cx.env.config().value_cache.is_some_and(|it| unspillable > it.bytes.max(it.queue_bytes));
         let mut full = values.cached_nodes.keys().copied().filter(|node| {
             cx.shared.memory.health_of(cx.env, *node).memory_full()
                 && self.raft.membership().on_node(*node).is_some()

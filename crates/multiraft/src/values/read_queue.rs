@@ -98,7 +98,7 @@ impl Values {
     pub(crate) fn start_queued_reads(&mut self, env: &mut Env) {
         let mut pos = 0;
         while let Some(next) = self.read_queue.waiting.get(pos)
-            && self.read_queue.running_bytes < env.reply_window_bytes().unwrap_or(u64::MAX)
+            && self.read_queue.running_bytes < env.reply_budget_bytes().unwrap_or(u64::MAX)
         {
             if next.awaits_link(env) || env.now() < next.due_at {
                 pos += 1;
@@ -115,19 +115,15 @@ impl Values {
     #[inline]
     pub(crate) fn queued_part_bytes(&self, node: NodeId) -> u64 {
         let is_of_node = |it: &&Waiting| it.part_of().is_some_and(|read| read.session.node == node);
-        self.read_queue
-            .waiting
-            .iter()
-            .filter(is_of_node)
-            .map(|it| it.size.loaded_bytes + it.size.copied_bytes)
-            .sum()
+        let parts = self.read_queue.waiting.iter().filter(is_of_node);
+        parts.map(|it| it.size.loaded_bytes + it.size.copied_bytes).sum()
     }
 
     /// Whether no further read should copy many resident values while it waits for the disk.
     #[inline]
     pub(crate) fn has_too_many_copies(&self, env: &Env) -> bool {
         let copied = self.read_queue.copied_bytes;
-        copied > 0 && env.reply_window_bytes().is_some_and(|budget| copied >= budget * COPIED_BUDGETS_MAX)
+        copied > 0 && env.reply_budget_bytes().is_some_and(|budget| copied >= budget * COPIED_BUDGETS_MAX)
     }
 }
 

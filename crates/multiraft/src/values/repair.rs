@@ -122,8 +122,7 @@ impl ColdValues<'_> {
                 }
             }
             ValueMessage::SnapshotRequest(group, index) => {
-                let replica = self.replicas.get_mut(group);
-                if let Some(leader) = replica.filter(|replica| replica.is_serving()) {
+                if let Some(leader) = self.replicas.get_mut(group).filter(|replica| replica.is_serving()) {
                     leader.offer_snapshot(&mut self.shared.context(io), from, index);
                 }
             }
@@ -266,11 +265,8 @@ impl ValueLoader<'_> {
         self.values.damage.retry_at = cx.env.now() + RETRY;
         let mut values = Vec::new();
         self.values.damage.keys.retain(|(database, key), (checksum, _)| {
-            keyspace
-                .cold_value(*database, key)
-                .filter(|it| it.checksum() == *checksum)
-                .map(|it| values.push(it))
-                .is_some()
+            let value = keyspace.cold_value(*database, key).filter(|it| it.checksum() == *checksum);
+            value.map(|it| values.push(it)).is_some()
         });
         let first = cx.env.rng().below(values.len().max(1) as u64) as usize;
         values.rotate_left(first);

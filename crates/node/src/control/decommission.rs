@@ -44,12 +44,9 @@ impl Node {
                 && !(is_handed_over && self.raft.removals().is_rejected_by(*node))
         };
         // A member that has rejected this node may accept the node's next connection.
+        let noticed_at = self.raft.removals().noticed_at();
         let awaits_readmission = !self.raft.view().gossip_members.is_empty()
-            && self
-                .raft
-                .removals()
-                .noticed_at()
-                .is_some_and(|at| self.env.now().since(at) < ISOLATION_TIMEOUT);
+            && noticed_at.is_some_and(|at| self.env.now().since(at) < ISOLATION_TIMEOUT);
         let is_alone = || !awaits_readmission && !self.env.peers().iter().any(is_needed_by);
         if self.raft.service().is_stopping() {
             return;

@@ -66,7 +66,7 @@ impl Admitter<'_> {
 
     fn quota_of(&self, connection: ConnectionId) -> Option<(DatabaseId, u64)> {
         let database = self.raft.database(self.connections.at(connection)?.database())?;
-        Some((database, self.raft.memory().write_window(database, self.env.peers().len() + 1)?))
+        Some((database, self.raft.memory().growth_quota(database, self.env.peers().len() + 1)?))
     }
 }
 

@@ -90,11 +90,8 @@ impl Inspector<'_> {
     }
 
     fn starting_or_draining(&self) -> Option<&'static str> {
-        self.state.startup.is_loading().then_some(STARTING).or(self
-            .raft
-            .service()
-            .is_draining()
-            .then_some(DRAINING))
+        let draining = self.raft.service().is_draining().then_some(DRAINING);
+        self.state.startup.is_loading().then_some(STARTING).or(draining)
     }
 
     fn available_reasons(&self) -> impl Iterator<Item = &'static str> {

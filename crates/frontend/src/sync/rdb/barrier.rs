@@ -108,14 +108,8 @@ impl Exporter<'_> {
             return;
         }
         let client = reply_to.client();
-        if let Some(group) = self
-            .raft
-            .view()
-            .shards
-            .iter()
-            .copied()
-            .find(|group| self.raft.leaders().lacks_majority(self.env, *group))
-        {
+        let (shards, leaders) = (&self.raft.view().shards, self.raft.leaders());
+        if let Some(&group) = shards.iter().find(|group| leaders.lacks_majority(self.env, **group)) {
             return self.fail_export(export_id, &RequestError::NoQuorum(group).to_resp());
         }
         if self.has_export_past_waiting() || !parts.iter().all(|part| self.is_part_ready(part)) {
@@ -128,14 +122,8 @@ impl Exporter<'_> {
             .map(lock_database);
         let (locks, last_slots) = (Locks::new(locks), self.raft.view().slots.last_slots());
         let part = |group: &GroupId| {
-            (
-                *group,
-                lock_set::freeze_part(
-                    locks.clone(),
-                    last_slots.get(group).copied(),
-                    self.raft.view().swaps.epoch(),
-                ),
-            )
+            let (last_slot, epoch) = (last_slots.get(group).copied(), self.raft.view().swaps.epoch());
+            (*group, lock_set::freeze_part(locks.clone(), last_slot, epoch))
         };
         let parts = self.raft.view().shards.iter().map(part).collect();
         let ticket = self.coordinator.freeze(self.env, export_id, client, parts);

@@ -33,14 +33,8 @@ impl Exporter<'_> {
         for part in export.parts[export.part_index..].iter().filter(|part| part.is_remote) {
             let bound = part.source.filter(|_| barrier.is_some()).map(|source| source.node);
             if let Some(node) = bound.or_else(|| self.raft.leader_of(self.env, part.group)) {
-                self.env.send(
-                    node,
-                    &PeerMessage::LeaseSnapshot(SnapshotLeaseRequest {
-                        group: part.group,
-                        export_id,
-                        barrier,
-                    }),
-                );
+                let request = SnapshotLeaseRequest { group: part.group, export_id, barrier };
+                self.env.send(node, &PeerMessage::LeaseSnapshot(request));
             }
         }
         if let Some((node, name, requested_at)) =

@@ -43,10 +43,8 @@ impl Exporter<'_> {
         let (mut needs, found_at) =
             stopped.map_or((Needs::default(), now), |it| (it.needs.clone(), it.found_at));
         needs.extensions.retain(|extension| *extension != Extension::FieldExpiry);
-        needs.add(
-            0,
-            self.raft.replicas().iter().any(Replica::fields_expire).then_some(Extension::FieldExpiry),
-        );
+        let fields_expire = self.raft.replicas().iter().any(Replica::fields_expire);
+        needs.add(0, fields_expire.then_some(Extension::FieldExpiry));
         let obstacle = self.held_obstacle().or_else(|| self.missing_shard());
         obstacle.map_or_else(|| needs.check(replconf, &self.raft.view().attached), Err).map_err(|reason| {
             // The error must be NOMASTERLINK. After other errors, Redis forgets its replication id.

@@ -1,4 +1,4 @@
-//! Under a memory cap, bounds the replies that wait for a link. Once a window of replies is queued, the link
+//! Under a memory cap, bounds the replies that wait for a link. Once a budget of replies is queued, the link
 //! is *full* until the driver has sent the replies, and the peer's large reads wait
 //! (`docs/decisions/0060-memory.md`).
 
@@ -7,11 +7,11 @@ use crate::environment::Env;
 use crate::limits::REPLY_COPIES;
 use base::NodeId;
 
-/// The largest window of replies. A larger window would only delay the link's small messages.
+/// The largest budget of replies. A larger budget would only delay the link's small messages.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// A read is large if it exceeds one part in this many of the window.
-const SMALL_READS_PER_WINDOW: u64 = 64;
+/// A read is large if it exceeds one part in this many of the budget.
+const SMALL_READS_PER_BUDGET: u64 = 64;
 
 /// The replies that were queued for a link since the driver last drained the link.
 #[derive(Debug, Default)]
@@ -27,24 +27,24 @@ pub(super) struct QueuedReplies {
 impl Env {
     /// The bytes of large reads that may be in one stage at a time, if this node or a peer has a memory cap.
     #[inline]
-    pub fn reply_window_bytes(&self) -> Option<u64> {
+    pub fn reply_budget_bytes(&self) -> Option<u64> {
         self.budget_bytes().map(|bytes| (bytes / REPLY_COPIES).min(BYTES_MAX))
     }
 
     /// Whether a read of this size is large, and so takes turns with other large reads.
     #[inline]
     pub fn is_large_read(&self, bytes: u64) -> bool {
-        self.reply_window_bytes().is_some_and(|window| bytes > window / SMALL_READS_PER_WINDOW)
+        self.reply_budget_bytes().is_some_and(|budget| bytes > budget / SMALL_READS_PER_BUDGET)
     }
 
-    /// Whether a window of replies waits for the link to `node`.
+    /// Whether a budget of replies waits for the link to `node`.
     #[inline]
     pub fn is_link_full(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| {
             let QueuedReplies { bytes, is_full, held_bytes, .. } = peer.replies;
             is_full
                 || held_bytes > 0
-                    && self.reply_window_bytes().is_some_and(|window| bytes + held_bytes >= window)
+                    && self.reply_budget_bytes().is_some_and(|budget| bytes + held_bytes >= budget)
         })
     }
 
@@ -86,10 +86,10 @@ impl Env {
     /// Counts a reply that has just been queued.
     #[inline]
     pub(super) fn count_reply(&mut self, to: NodeId, bytes: u64) {
-        let Some(window) = self.reply_window_bytes() else { return };
+        let Some(budget) = self.reply_budget_bytes() else { return };
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.replies.bytes += bytes;
-        if peer.replies.bytes >= window {
+        if peer.replies.bytes >= budget {
             self.await_drain(to);
         }
     }

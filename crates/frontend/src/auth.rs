@@ -7,9 +7,11 @@
 //! updates every connection before its next command. It disconnects clients whose user was deleted or whose
 //! subscriptions are now denied, and unblocks clients whose blocked command is now denied.
 
+use crate::connection::Connections;
 use crate::connection::info::describe_client;
 use crate::frontend::Frontend;
 use bytes::Bytes;
+use catalog::Catalog;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::acl::{DEFAULT, User};
 use command::{Flags, Spec, id};
@@ -20,7 +22,7 @@ use log::{Context, Denial, Reason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-mod audit;
+pub(crate) mod audit;
 pub(crate) mod log;
 
 /// The error sent to remote clients in protected mode.
@@ -42,6 +44,23 @@ impl Users {
         Self { epoch: None, all: BTreeMap::new(), default: Arc::new(Access::nobody()) }
     }
 
+    /// Compiles the catalog's users, unless they are current. Returns whether the users were replaced.
+    fn refresh(&mut self, meta: &Catalog) -> bool {
+        if self.epoch == Some(meta.users_epoch()) {
+            return false;
+        }
+        let known = &self.all;
+        let compile = |(name, user): (&Bytes, &User)| {
+            let same = known.get(name).filter(|access| access.user() == user);
+            let access = same.cloned().unwrap_or_else(|| Arc::new(Access::new(name.clone(), user.clone())));
+            (name.clone(), access)
+        };
+        let all: BTreeMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
+        let Some(default) = all.get(DEFAULT).cloned() else { return false };
+        *self = Self { epoch: Some(meta.users_epoch()), all, default };
+        true
+    }
+
     /// The user of a connection that hasn't authenticated as another.
     pub(crate) fn default(&self) -> &Arc<Access> {
         &self.default
@@ -54,18 +73,31 @@ impl Users {
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Access>> {
         self.all.values()
     }
+
+    /// True if the default user needs no password.
+    pub(crate) fn is_passwordless(&self) -> bool {
+        self.default().user().is_open()
+    }
+}
+
+impl Connections {
+    /// Checks a queued command against the client's current rules.
+    pub(crate) fn acl_denial(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> Option<Denied> {
+        let client = self.at(connection)?;
+        if client.unrestricted() {
+            return None;
+        }
+        client.user().check(spec, args).err()
+    }
 }
 
 impl Frontend<'_> {
-    /// True if the default user needs no password.
-    pub(crate) fn is_passwordless(&self) -> bool {
-        self.state.users.default().user().is_open()
-    }
-
     /// True if protected mode rejects remote clients. False until the users are known, since no command is
     /// served before then.
     pub(crate) fn is_protected(&self) -> bool {
-        self.env.config().protected_mode && self.state.startup.knows_users() && self.is_passwordless()
+        self.env.config().protected_mode
+            && self.state.startup.knows_users()
+            && self.state.users.is_passwordless()
     }
 
     /// Applies protected mode to the clients that connected before the users were known.
@@ -78,7 +110,7 @@ impl Frontend<'_> {
             let Some(connection) = self.connections.find(id) else { continue };
             self.env.counters_mut().connections_refused += 1;
             self.connections.push(connection, |out| out.extend_from_slice(PROTECTED_MODE_ERROR.as_bytes()));
-            self.close_after_reply(connection);
+            self.invalidator().close_after_reply(connection);
         }
     }
 
@@ -90,7 +122,7 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> bool {
-        let open = self.is_passwordless();
+        let open = self.state.users.is_passwordless();
         let Some(client) = self.connections.get(connection) else { return false };
         if !client.authenticated() {
             if open {
@@ -121,24 +153,11 @@ impl Frontend<'_> {
         client.transaction.abort();
         if spec.id == id::EXEC {
             client.transaction.discard();
-            self.reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {error}"));
+            self.connections
+                .reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {error}"));
         } else {
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
         }
-    }
-
-    /// Checks a queued command against the client's current rules.
-    pub(crate) fn acl_denial(
-        &mut self,
-        connection: ConnectionId,
-        spec: &Spec,
-        args: &[&[u8]],
-    ) -> Option<Denied> {
-        let client = self.connections.get(connection)?;
-        if client.unrestricted() {
-            return None;
-        }
-        client.user().check(spec, args).err()
     }
 
     pub(crate) fn log_acl_denial(
@@ -170,8 +189,8 @@ impl Frontend<'_> {
     }
 
     fn add_acl_log_entry(&mut self, connection: ConnectionId, denial: Denial) {
-        let Some(id) = self.connections.get(connection).map(|client| client.id()) else { return };
-        let client = describe_client(self, id);
+        let Some(id) = self.connections.id_of(connection) else { return };
+        let client = describe_client(&self.inspector(), id);
         let (now, length_max) = (self.env.wall(), self.env.config().acl_log_length_max);
         self.state.acl_log.record(denial, client, now, length_max);
     }
@@ -179,18 +198,9 @@ impl Frontend<'_> {
     /// Recompiles the users and updates all connections, if the catalog's users have changed.
     pub fn refresh_users(&mut self) {
         let Some(meta) = self.raft.catalog() else { return };
-        if self.state.users.epoch == Some(meta.users_epoch()) {
+        if !self.state.users.refresh(meta) {
             return;
         }
-        let known = &self.state.users.all;
-        let compile = |(name, user): (&Bytes, &User)| {
-            let same = known.get(name).filter(|access| access.user() == user);
-            let access = same.cloned().unwrap_or_else(|| Arc::new(Access::new(name.clone(), user.clone())));
-            (name.clone(), access)
-        };
-        let all: BTreeMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
-        let Some(default) = all.get(DEFAULT).cloned() else { return };
-        self.state.users = Users { epoch: Some(meta.users_epoch()), all, default };
         let clients: Vec<ClientId> = self.connections.iter().map(|client| client.id()).collect();
         for id in clients {
             self.refresh_client_user(id);
@@ -238,9 +248,33 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         client.discard_input();
         if client.pending() > 0 && !is_blocked {
-            self.close_after_reply(connection);
+            self.invalidator().close_after_reply(connection);
         } else {
             self.close_client(id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Users;
+    use catalog::Catalog;
+    use catalog::command::CatalogCommand;
+    use env::api::Config;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_new_user_leaves_the_compiled_rules_of_the_other_users_in_place() {
+        let mut catalog = Catalog::bootstrap(&Config::default().initial_cluster(), 1, [0, 0]);
+        let mut users = Users::unknown();
+        assert!(!users.is_passwordless());
+        assert_eq!(
+            [users.refresh(&catalog), users.refresh(&catalog), users.is_passwordless()],
+            [true, false, true]
+        );
+        let default = Arc::clone(users.default());
+        catalog.apply(CatalogCommand::SetUser { name: "ann".into(), rules: Vec::new() });
+        assert!(users.refresh(&catalog) && users.get(b"ann").is_some());
+        assert!(Arc::ptr_eq(&default, users.default()));
     }
 }

@@ -7,15 +7,17 @@
 //!
 //! Invariant: a node's messages are delivered everywhere at most once, in the order of publication.
 
+use crate::connection::Connections;
 use crate::frontend::Frontend;
 use crate::pubsub::is_message;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
-use command::Spec;
 use coordinator::optimistic::QuestionId;
+use env::Env;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
+use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,10 +77,30 @@ struct PartialReply {
     missing: usize,
 }
 
-/// The message of a PUBLISH or SPUBLISH.
-pub(crate) fn message_of(spec: &Spec, args: &[&[u8]]) -> BroadcastRequest {
-    let (channel, message) = (Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]));
-    BroadcastRequest::Publish { sharded: spec.id == command::id::SPUBLISH, channel, message }
+impl Broadcasts {
+    fn fill_partial_reply(&mut self, connections: &mut Connections, id: u64, nth: usize, count: Vec<u8>) {
+        let Entry::Occupied(mut entry) = self.partial.entry(id) else { return };
+        let partial = entry.get_mut();
+        (partial.counts[nth].1, partial.missing) = (count, partial.missing - 1);
+        if partial.missing == 0 {
+            let PartialReply { ticket, rest, counts, .. } = entry.remove();
+            let (mut reply, mut copied) = (Vec::new(), 0);
+            for (position, count) in counts {
+                reply.extend_from_slice(&rest[std::mem::replace(&mut copied, position)..position]);
+                reply.extend(count);
+            }
+            reply.extend_from_slice(&rest[copied..]);
+            connections.reply(ticket, &reply);
+        }
+    }
+
+    /// Responds to the deferred `CatalogApplied` requests that the local catalog now satisfies.
+    pub(crate) fn ack_catalog_applied(&mut self, env: &mut Env, raft: &MultiRaft) {
+        let known = raft.view().as_of;
+        for (_, node, id, _) in self.deferred.extract_if(.., |(index, ..)| *index <= known) {
+            env.send(node, &PeerMessage::BroadcastReply { id, response: BroadcastResponse::default() });
+        }
+    }
 }
 
 impl Frontend<'_> {
@@ -131,7 +153,7 @@ impl Frontend<'_> {
         reply: &[u8],
         messages: Vec<(usize, BroadcastRequest)>,
     ) {
-        let id = self.state.next_operation_id();
+        let id = self.state.operation_ids.allocate();
         let counts = messages.iter().map(|(position, _)| (*position, Vec::new())).collect();
         self.state
             .broadcasts
@@ -144,22 +166,6 @@ impl Frontend<'_> {
                 request.clone(),
                 PendingReply::Merged(Asker::Part(id, nth), Protocol::Resp2, request, response),
             );
-        }
-    }
-
-    fn fill_partial_reply(&mut self, id: u64, nth: usize, count: Vec<u8>) {
-        let Entry::Occupied(mut entry) = self.state.broadcasts.partial.entry(id) else { return };
-        let partial = entry.get_mut();
-        (partial.counts[nth].1, partial.missing) = (count, partial.missing - 1);
-        if partial.missing == 0 {
-            let PartialReply { ticket, rest, counts, .. } = entry.remove();
-            let (mut reply, mut copied) = (Vec::new(), 0);
-            for (position, count) in counts {
-                reply.extend_from_slice(&rest[std::mem::replace(&mut copied, position)..position]);
-                reply.extend(count);
-            }
-            reply.extend_from_slice(&rest[copied..]);
-            self.connections.reply(ticket, &reply);
         }
     }
 
@@ -191,14 +197,6 @@ impl Frontend<'_> {
         self.with_pubsub(|it| it.send_broadcast(id, request));
         if is_alone {
             self.end_broadcast(id);
-        }
-    }
-
-    /// Responds to the deferred `CatalogApplied` requests that the local catalog now satisfies.
-    pub(crate) fn ack_catalog_applied(&mut self) {
-        let known = self.raft.view_as_of();
-        for (_, node, id, _) in self.state.broadcasts.deferred.extract_if(.., |(index, ..)| *index <= known) {
-            self.env.send(node, &PeerMessage::BroadcastReply { id, response: BroadcastResponse::default() });
         }
     }
 
@@ -270,11 +268,31 @@ impl Frontend<'_> {
                 match asker {
                     Asker::Client(ticket) => self.connections.reply(ticket, &reply),
                     Asker::Script(id) => self.answer_script(id, reply),
-                    Asker::Part(id, nth) => self.fill_partial_reply(id, nth, reply),
+                    Asker::Part(id, nth) => {
+                        self.state.broadcasts.fill_partial_reply(self.connections, id, nth, reply)
+                    }
                 }
             }
-            PendingReply::CatalogChange(ticket, reply) => self.reply_to_catalog_change(ticket, &reply),
+            PendingReply::CatalogChange(ticket, reply) => self.changer().finish(ticket, &reply),
             PendingReply::End => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Broadcasts, PartialReply};
+    use crate::testing::Fixture;
+
+    #[test]
+    fn counts_of_receivers_take_their_places_in_any_order_of_arrival() {
+        let ((mut node, connection), mut broadcasts) = (Fixture::new(), Broadcasts::default());
+        let (ticket, rest) = (node.connections.ticket(connection, None), b"*3\r\n+OK\r\n".to_vec());
+        let counts = vec![(4, Vec::new()), (9, Vec::new())];
+        broadcasts.partial.insert(1, PartialReply { ticket, rest, counts, missing: 2 });
+        broadcasts.fill_partial_reply(&mut node.connections, 1, 1, b":2\r\n".to_vec());
+        assert_eq!(node.take_output(), "");
+        broadcasts.fill_partial_reply(&mut node.connections, 1, 0, b":1\r\n".to_vec());
+        assert_eq!(node.take_output(), "*3 :1 +OK :2");
     }
 }

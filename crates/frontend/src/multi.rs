@@ -12,8 +12,8 @@
 //! have committed, one after the other. `order` refuses a transaction if this reordering would change its
 //! result.
 
-use crate::connection::Client;
 use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
+use crate::databases::database_index_of;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
@@ -34,7 +34,7 @@ mod conflicts;
 mod effects;
 mod exec;
 mod order;
-mod plan;
+pub(crate) mod plan;
 mod reply;
 mod subscriptions;
 mod watch;
@@ -154,6 +154,11 @@ impl MultiState {
         self.commands.as_ref().map(|queued| queued.commands.len())
     }
 
+    /// Whether a queued SELECT names an available database.
+    pub(crate) fn selects_available(&self) -> bool {
+        self.commands.as_ref().is_some_and(|queued| queued.selects_available)
+    }
+
     /// The number of watched keys.
     pub(crate) fn watched(&self) -> usize {
         self.watched.len()
@@ -244,15 +249,19 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let in_multi = client.transaction.in_multi();
         match (spec.id, in_multi) {
-            (id::MULTI, true) => self.reply_error(connection, "ERR MULTI calls can not be nested"),
+            (id::MULTI, true) => {
+                self.connections.reply_error(connection, "ERR MULTI calls can not be nested")
+            }
             (id::MULTI, false) => {
                 client.transaction.commands = Some(QueuedCommands::default());
                 self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
             }
-            (id::EXEC, false) => self.reply_error(connection, "ERR EXEC without MULTI"),
+            (id::EXEC, false) => self.connections.reply_error(connection, "ERR EXEC without MULTI"),
             (id::EXEC, true) => self.exec(connection),
-            (id::DISCARD, false) => self.reply_error(connection, "ERR DISCARD without MULTI"),
-            (id::WATCH, true) => self.reply_error(connection, "ERR WATCH inside MULTI is not allowed"),
+            (id::DISCARD, false) => self.connections.reply_error(connection, "ERR DISCARD without MULTI"),
+            (id::WATCH, true) => {
+                self.connections.reply_error(connection, "ERR WATCH inside MULTI is not allowed")
+            }
             (id::WATCH, false) => self.watch(connection, spec, args),
             // DISCARD and UNWATCH. A queued UNWATCH gets here during EXEC, when nothing is watched any more.
             _ => {
@@ -266,24 +275,20 @@ impl Frontend<'_> {
         }
     }
 
-    /// Whether a client has selected an available database, or its open transaction will.
-    pub(crate) fn uses_available_database(&self, client: &Client) -> bool {
-        client.transaction.commands.as_ref().is_some_and(|queued| queued.selects_available)
-            || self.raft.database(client.database()).is_some_and(is_available)
-    }
-
     /// Queues a command between MULTI and EXEC.
     pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         if spec.id == id::SELECT
-            && self.database_index_of(args[1]).and_then(|it| self.raft.database(it)).is_some_and(is_available)
+            && database_index_of(self.raft, args[1])
+                .and_then(|it| self.raft.database(it))
+                .is_some_and(is_available)
             && let Some(queued) =
                 self.connections.get(connection).and_then(|it| it.transaction.commands.as_mut())
         {
             queued.selects_available = true;
         }
         // Only this node's memory is checked here. EXEC detects a shortage on other nodes.
-        self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let full = self.raft.is_out_of_memory()
+        self.raft.evictor().free_memory(&mut Io::new(self.env, self.connections));
+        let full = self.raft.memory_view().is_out_of_memory()
             && (spec.flags.has(command::Flags::DENYOOM)
                 || spec.scope == Scope::Script
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));
@@ -292,7 +297,13 @@ impl Frontend<'_> {
         let (held_bytes, held_args) = held.map_or((0, 0), |queued| {
             (queued.memory_bytes() + queued.node_commands * SHORT_REPLY_BYTES_MAX, queued.args)
         });
-        let oversized = self.check_request_size(connection, held_bytes + bytes, held_args + args.len());
+        let oversized = self.connections.check_request_size(
+            self.env,
+            self.raft,
+            connection,
+            held_bytes + bytes,
+            held_args + args.len(),
+        );
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes_max = self.env.config().write_bytes_max;
@@ -312,7 +323,7 @@ impl Frontend<'_> {
         };
         if let Some(error) = error {
             queued.aborted = true;
-            self.reply_error(connection, error);
+            self.connections.reply_error(connection, error);
             return;
         }
         (queued.bytes, queued.args) = (queued.bytes + bytes, queued.args + args.len());

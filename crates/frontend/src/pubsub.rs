@@ -18,13 +18,17 @@ mod delivery;
 mod keyspace_events;
 mod missed;
 mod relay;
+mod requests;
 mod stream;
 mod subscriptions;
 
 pub(crate) use delivery::is_message;
 pub(crate) use relay::Streams;
+pub(crate) use requests::{introspection_request, message_of, subscription_action};
 pub(crate) use subscriptions::Subscriptions;
 
+/// The channel on which a RESP2 client receives redirected invalidations.
+pub(crate) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
 /// The commands allowed to a subscribed RESP2 client, which can't tell replies from messages.
 const ALLOWED_WHILE_SUBSCRIBED: &[CommandId] = &[
     id::SUBSCRIBE,
@@ -60,20 +64,35 @@ enum Event {
     SubscriberClosed(ClientId),
 }
 
+impl Subscriptions {
+    /// True if the client is in RESP2 subscribe mode, and the command isn't allowed there.
+    pub(crate) fn violates_subscribe_mode(
+        &self,
+        connections: &Connections,
+        connection: ConnectionId,
+        spec: &Spec,
+    ) -> bool {
+        let Some(client) = connections.at(connection) else { return false };
+        client.protocol() == Protocol::Resp2
+            && self.is_subscribed(client.id())
+            && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.id)
+    }
+}
+
 impl Frontend<'_> {
     /// True if a command that may publish must wait for a disk write. The node keeps a record that it has
     /// published nothing, and must remove that record before its first message. The command is then parsed
     /// again.
     #[inline]
     pub(crate) fn must_wait_to_publish(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        if self.raft.may_publish() || !spec.is_publish() && spec.scope != Scope::Script {
+        if self.raft.identity().may_publish() || !spec.is_publish() && spec.scope != Scope::Script {
             return false;
         }
-        self.raft.end_silence(self.env);
+        self.raft.begin_publishing(self.env);
         let Some(client) = self.connections.get(connection) else { return false };
         // Don't wait for a disk that hangs: pub/sub must work without a disk.
-        let waits =
-            !self.raft.may_publish() && self.env.disk().is_responsive(self.env.now(), MESSAGE_TIMEOUT / 5);
+        let waits = !self.raft.identity().may_publish()
+            && self.env.disk().is_responsive(self.env.now(), MESSAGE_TIMEOUT / 5);
         if waits {
             client.hold();
             self.state.streams.held.insert(client.id());
@@ -84,7 +103,7 @@ impl Frontend<'_> {
     /// Resumes the clients that `must_wait_to_publish` has held, so that their commands are checked again.
     pub(crate) fn resume_publishers(&mut self) {
         let held = std::mem::take(&mut self.state.streams.held);
-        self.resume_held(held);
+        self.connections.resume_held(held);
     }
 
     /// Calls `act` with a `PubSub` handle, and then passes the resulting events on to the other features.
@@ -99,7 +118,7 @@ impl Frontend<'_> {
             env,
             view,
             started,
-            silent_since: raft.silent_since(),
+            silent_since: raft.identity().silent_since(),
             events,
         };
         let result = act(&mut pubsub);
@@ -116,20 +135,12 @@ impl Frontend<'_> {
 
     /// Publishes the collected keyspace events.
     pub fn publish_events(&mut self) {
-        let classes = self.raft.event_classes();
-        for event in self.raft.take_keyspace_events() {
+        let (classes, epoch) = (self.raft.observers().event_classes(), self.raft.view().swaps.epoch());
+        for event in self.raft.observers_mut().take_keyspace_events(epoch) {
             self.with_pubsub(|it| it.publish_keyspace_event(classes, &event));
         }
         if self.raft.take_lost_events() {
             self.with_pubsub(|it| it.report_lost_events());
         }
-    }
-
-    /// True if the client is in RESP2 subscribe mode, and the command isn't allowed there.
-    pub(crate) fn violates_subscribe_mode(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
-        client.protocol() == Protocol::Resp2
-            && self.state.subscriptions.is_subscribed(client.id())
-            && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.id)
     }
 }

@@ -49,6 +49,8 @@ pub struct DiskState {
     pub(crate) pinned: BTreeSet<GroupId>,
     /// The number of WAL segments, and whether the WAL counted as too long when it reached that number.
     segments: (u32, bool),
+    /// The group that has most recently begun a snapshot.
+    pub(crate) last_snapshotted: GroupId,
 }
 
 impl MultiRaft {
@@ -74,10 +76,11 @@ impl MultiRaft {
                 }
                 self.disk.degraded = report.degraded;
                 if report.segments != self.disk.segments.0 {
-                    self.disk.segments = (report.segments, self.is_wal_long(io.env, report.segments));
+                    self.disk.segments =
+                        (report.segments, self.disk.is_wal_long(&self.replicas, io.env, report.segments));
                     // No snapshot ever frees a quarantined group's entries, so relocate them.
                     let stuck =
-                        report.oldest_segment_groups.iter().filter(|it| self.quarantined.contains(it));
+                        report.oldest_segment_groups.iter().filter(|it| self.identity.is_quarantined(**it));
                     for &group in stuck.filter(|_| self.disk.segments.1) {
                         io.env.append_to_wal(storage::Op::Relocate { group });
                     }
@@ -87,24 +90,18 @@ impl MultiRaft {
                 match io.env.take_disk_write(token) {
                     Some(DiskWrite::Raft(marks)) => {
                         for (group, id, token) in marks {
-                            let replica =
-                                self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
-                            if let Some(replica) = replica.filter(|replica| replica.id() == id) {
+                            if let Some(replica) = self.replicas.get_mut(group).filter(|it| it.id() == id) {
                                 replica.step(&mut self.shared.context(io), RaftInput::Persisted { token });
                             }
                         }
                     }
-                    Some(DiskWrite::Snapshot(group)) => {
-                        if let Some(replica) =
-                            self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-                        {
-                            replica.handle_snapshot_write(&mut self.shared.context(io), token);
-                        }
+                    Some(DiskWrite::Snapshot(group)) if let Some(replica) = self.replicas.get_mut(group) => {
+                        replica.handle_snapshot_write(&mut self.shared.context(io), token);
                     }
                     Some(DiskWrite::Client(ticket)) => return Some(DiskEvent::Synced(ticket)),
-                    Some(DiskWrite::EndOfSilence) => self.silence.is_removing = false,
-                    Some(DiskWrite::ElectionTimeout) => self.election_timeout.is_recording = false,
-                    None => {}
+                    Some(DiskWrite::EndOfSilence) => self.identity.silence.is_removing = false,
+                    Some(DiskWrite::ElectionTimeout) => self.identity.election_timeout.is_recording = false,
+                    Some(DiskWrite::Snapshot(_)) | None => {}
                 }
                 None
             }
@@ -113,13 +110,10 @@ impl MultiRaft {
             }
             DiskCompletion::Chunk { token, bytes, .. } => self.handle_disk_read(io, token, None, Some(bytes)),
             DiskCompletion::Found { token, numbers } => {
-                let found = io.env.disk_reads_mut().remove(&token);
-                let Some(DiskRead::FindChunks(group)) = found else { return None };
-                if let Some(replica) =
-                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-                {
-                    replica.handle_chunks_found(io.env, token, &numbers);
-                }
+                let Some(DiskRead::FindChunks(group)) = io.env.disk_reads_mut().remove(&token) else {
+                    return None;
+                };
+                self.replicas.get_mut(group)?.snapshots.handle_chunks_found(io.env, token, &numbers);
                 None
             }
             DiskCompletion::SetAside { token, path } => match io.env.disk_reads_mut().remove(&token) {
@@ -156,13 +150,9 @@ impl MultiRaft {
             Some(DiskRead::Load(group)) => self.handle_snapshot_read(io, group, token, bytes),
             Some(DiskRead::Export(export_id)) => return Some(DiskEvent::ExportChunk { export_id, bytes }),
             Some(DiskRead::Entries(group, first)) => {
-                if let Some(replica) =
-                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
-                {
-                    let entries = entries.unwrap_or_default();
-                    self.start_progress.add(entries.iter().map(Entry::weight).sum());
-                    replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
-                }
+                let (replica, entries) = (self.replicas.get_mut(group)?, entries.unwrap_or_default());
+                self.start_progress.add(entries.iter().map(Entry::weight).sum());
+                replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
             }
             Some(
                 DiskRead::FindChunks(_)
@@ -195,30 +185,23 @@ impl MultiRaft {
                 }
                 if let Some(DiskRead::Entries(group, _)) = io.env.disk_reads().get(&token)
                     && error != ReadError::Absent
-                    && let Some(replica) =
-                        self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
+                    && let Some(replica) = self.replicas.get_mut(*group)
                 {
                     // A follower that lacks these corrupt entries can only catch up from a snapshot newer
                     // than the current one.
-                    replica.request_snapshot();
+                    replica.snapshots.request();
                 }
                 let event = self.handle_disk_read(io, token, None, None);
                 let Some(id) = chunk.filter(|_| error != ReadError::Absent) else { return event };
-                if let Some(replica) =
-                    self.replicas.get_mut(id.group.0 as usize).and_then(ReplicaState::active_mut)
-                {
-                    replica.handle_corrupt_chunk(io.env, id);
+                if let Some(replica) = self.replicas.get_mut(id.group) {
+                    replica.snapshots.handle_corrupt_chunk(&replica.raft, io.env, id);
                 }
             }
             Failure::Write(error @ WriteError::Full(_)) => {
                 let now = io.env.now();
                 if io.env.disk_mut().handle_full(token, now) {
-                    io.env.log(
-                        Level::Error,
-                        format!(
-                            "{error}; nothing acknowledged is lost. Writes are refused until there is room"
-                        ),
-                    );
+                    let text = "nothing acknowledged is lost. Writes are refused until there is room";
+                    io.env.log(Level::Error, format!("{error}; {text}"));
                 }
             }
             Failure::DirectoryGone => {
@@ -234,9 +217,10 @@ impl MultiRaft {
     /// snapshot is retried later.
     pub(crate) fn cancel_blocking_snapshot(&mut self, io: &mut Io) {
         let Some((group, snapshot)) = io.env.disk().blocking_snapshot() else { return };
-        let cancelled = match self.replicas.get_mut(group.0 as usize) {
+        let cancelled = match self.replicas.state_mut(group) {
             Some(ReplicaState::Active(replica)) => {
-                replica.cancel_for_space(&mut self.shared.context(io), snapshot)
+                let cx = &mut self.shared.context(io);
+                replica.snapshots.cancel_for_space(&mut replica.machine, cx, snapshot)
             }
             // The snapshot is complete, and one of its chunks is being repaired.
             Some(ReplicaState::Loading(_)) => false,
@@ -246,10 +230,8 @@ impl MultiRaft {
             let now = io.env.now();
             io.env.disk_mut().abandon_snapshot(group, snapshot, now);
         } else if io.env.disk_mut().set_full() {
-            io.env.log(
-                Level::Error,
-                "the disk has no room to repair a snapshot. Writes are refused until there is room",
-            );
+            let text = "the disk has no room to repair a snapshot. Writes are refused until there is room";
+            io.env.log(Level::Error, text);
         }
     }
 }

@@ -60,9 +60,9 @@ const PERSISTENCE_MAX: Duration = Duration::from_secs(60);
 /// The timeout of sent requests while their leader is sending a long frame.
 const LONG_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The send window: at most this many request bytes, or one request, are in flight to a leader. All groups
-/// share one link, and the window bounds the link's backlog.
-const WINDOW_BYTES: usize = 1 << 20;
+/// At most this many request bytes, or one request, are in flight to a leader. All groups share one link,
+/// and this limit bounds the link's backlog.
+const SENT_BYTES_MAX: usize = 1 << 20;
 
 /// On the wire, a request id carries [`PendingRequest::attempt`] above this many bits.
 const ID_BITS: u32 = 56;
@@ -283,8 +283,8 @@ impl Forwarder {
         let watermark = self.ack_watermark();
         let (mut due, mut predecessors) = (Vec::new(), self.predecessors(cx.env).into_iter());
         for pending in self.pending.iter_mut().skip(self.sent) {
-            if self.in_flight_bytes >= WINDOW_BYTES {
-                base::mark!("forwarding_window_full");
+            if self.in_flight_bytes >= SENT_BYTES_MAX {
+                base::mark!("forwarding_limit_reached");
                 break;
             }
             self.in_flight_bytes += pending.payload().len();
@@ -577,7 +577,8 @@ impl Forwarder {
                     self.mark_written(&pending);
                     let (sent_at, from) = (pending.sent_at.unwrap_or(cx.env.now()), u64::from(from.0));
                     let events = [(sent_at, Kind::Asked, from), (cx.env.now(), Kind::Replied, from)];
-                    cx.shared.record_slow(cx.env, self.group, pending.waiter, pending.payload(), &events);
+                    let Context { env, shared, .. } = cx;
+                    shared.observers.record_slow(env, self.group, pending.waiter, pending.payload(), &events);
                     self.complete(cx, &pending, outcome);
                 }
             }
@@ -622,7 +623,7 @@ impl Forwarder {
         }
         // Every replica caches a write's reply until the session's next write acknowledges it.
         let is_large = matches!(&outcome, Outcome::Done(reply) if reply.len() >= LARGE_REPLY_BYTES);
-        if is_large && !request.is_read() && cx.shared.may_grant(cx.env) {
+        if is_large && !request.is_read() && cx.shared.memory.may_grant(cx.env) {
             base::mark!("large_reply_acknowledged");
             let mut tick = Vec::new();
             encode_op(&mut tick, &Op::Tick);

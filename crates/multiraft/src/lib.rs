@@ -5,6 +5,9 @@
 //! `env`. Most inputs only mark a replica as dirty. A *flush* then proposes, persists and sends once for all
 //! of them.
 //!
+//! A [`replica::Replica`] is made of components, such as `Proposals`, `ShardClock` and `Snapshots`, and lends
+//! its fields to handles, such as `Admission` and `Wakeups`. The module [`replica`] lists them all.
+//!
 //! # Entry points
 //!
 //! - Requests: [`MultiRaft::write`], [`MultiRaft::read`], [`MultiRaft::begin_local_read`] and
@@ -73,7 +76,7 @@ mod follower_reads;
 mod forward;
 pub mod groups;
 mod indexes;
-pub mod key_changes;
+
 mod load;
 mod local_state;
 mod memory;
@@ -87,14 +90,18 @@ mod shared;
 mod snapshot;
 mod startup;
 mod submit;
+#[cfg(test)]
+mod tests;
 mod tick;
 mod values;
 
 pub use follower_reads::cuts::CutResult;
 pub use groups::MultiRaft;
 pub use memory::{Growth, Memory};
+pub use observers::key_changes;
 pub use peers::leaders::LeaderHint;
 pub use replica::large_reads::{ReadSize, returns_values};
 pub use replica::read_windows::can_validate_windows;
 pub use service::Outage;
+pub use snapshot::backup::request_chunk;
 pub use submit::{LocalRead, Parts, UploadedParts};

@@ -7,7 +7,7 @@
 //! hold back the requests that have to follow its large write.
 
 use crate::forward::Forwarder;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
 use base::{GroupId, UnixMillis};
@@ -48,38 +48,36 @@ impl MultiRaft {
             "operations without a request id are never forwarded",
             !matches!(op, Op::Crdt(_) | Op::Txn(_))
         );
-        if self.reject_if_oversized(io, group, waiter, op)
+        if self.evictor().reject_if_oversized(io, group, waiter, op)
             || self.upload_if_large(io, group, waiter, op, false)
         {
             return;
         }
         self.preserve_order(io, group);
-        self.free_memory_for(io, group, op);
+        self.evictor().free_memory_for(io, group, op);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
-            replica.record_attempt(&mut self.shared.context(io), op);
+            replica.wakeups().record_attempt(&mut self.shared.context(io), op);
             if io.env.disk().is_full() {
                 let error = io.env.disk().refusal();
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
             } else if let Op::Command(invocation) = op
-                && let Some(reply) = replica.queueing_reply(invocation)
+                && let Some(reply) = replica.wakeups().queueing_reply(invocation)
             {
                 self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(reply)));
             } else if self.shared.needs_admission(io.env)
-                && let Err(rejection) = replica.admit(&mut self.shared.context(io), op)
+                && let Err(rejection) = replica.admission().admit(&mut self.shared.context(io), op)
             {
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(rejection));
-            } else if replica.blocks_write(op) {
-                let mut bytes = Vec::new();
-                encode_op(&mut bytes, op);
-                replica.park(&mut self.shared.context(io), waiter, Request::Write(bytes.into()));
+            } else if replica.locks().blocks_write(op) {
+                let cx = &mut self.shared.context(io);
+                replica.txns.park(&replica.machine, cx, waiter, Request::Write(encoded(op).into()));
             } else {
                 replica.write(&mut self.shared.context(io), waiter, op);
             }
             return;
         }
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, op);
-        self.forward(io.env, group, waiter, Request::Write(bytes.into()));
+
+        self.forward(io.env, group, waiter, Request::Write(encoded(op).into()));
     }
 
     /// Whether `group` is the only shard of a single node, and takes requests straight into its log. False
@@ -96,36 +94,28 @@ impl MultiRaft {
     /// Writes through the forwarder even if this node leads: only a write with a sequence number can be
     /// resolved after leadership is lost.
     pub fn write_persistently(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
-        if self.reject_if_oversized(io, group, waiter, op)
+        if self.evictor().reject_if_oversized(io, group, waiter, op)
             || self.upload_if_large(io, group, waiter, op, true)
         {
             return;
         }
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, op);
+
         self.preserve_order(io, group);
-        self.forward(io.env, group, waiter, Request::Write(bytes.into()));
+        self.forward(io.env, group, waiter, Request::Write(encoded(op).into()));
         self.forwarders[group.0 as usize].persist_last();
     }
 
     /// Like [`Self::read`], for a read that needn't follow its connection's pending writes.
     pub fn read_op(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
-        let mut query = Vec::new();
-        shard::op::encode_op(&mut query, op);
-        self.read(io, group, waiter, query.into(), false);
+        self.read(io, group, waiter, encoded(op).into(), false);
     }
 
     /// Submits a read to a group: to the local replica if it leads, otherwise through the forwarding session.
     pub fn read(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes, ordered: bool) {
         self.preserve_order(io, group);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
-            replica.read(
-                &mut self.shared.context(io),
-                waiter,
-                query,
-                ordered,
-                Confirmation::for_waiter(&waiter),
-            );
+            let confirmation = Confirmation::for_waiter(&waiter);
+            replica.read(&mut self.shared.context(io), waiter, query, ordered, confirmation);
         } else {
             self.forward(io.env, group, waiter, Request::Read(query));
             if let Waiter::Client(ticket) = waiter {
@@ -136,7 +126,7 @@ impl MultiRaft {
 
     /// Submits a read to the local replica only. The read fails unless that replica leads.
     pub fn read_local(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group) {
             replica.read(&mut self.shared.context(io), waiter, query, false, Confirmation::ByLeader);
         }
     }
@@ -153,7 +143,8 @@ impl MultiRaft {
         yields: &mut bool,
     ) -> Option<LocalRead> {
         let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
-        if replica.blocks_read(invocation) || replica.yields_to_waiter(invocation, yields) {
+        if replica.locks().blocks_read(invocation) || replica.wait_queue.yields_to_waiter(invocation, yields)
+        {
             return None;
         }
         let machine = &replica.machine;
@@ -170,7 +161,7 @@ impl MultiRaft {
         }
         let cx = &mut self.shared.context(io);
         let time = replica.read_time(cx, || shows_time(invocation.spec))?;
-        Some(LocalRead { group, time, round: replica.confirm(cx) })
+        Some(LocalRead { group, time, round: cx.confirm(replica.group, &mut replica.raft) })
     }
 
     /// Executes a read that `begin_local_read` has just permitted, and appends its reply to `out`.
@@ -182,25 +173,30 @@ impl MultiRaft {
         invocation: &Invocation<'_>,
         out: &mut Vec<u8>,
     ) {
-        let replica =
-            self.replicas[read.group.0 as usize].active_mut().expect("the replica has granted the read");
+        let replica = self.replicas.get_mut(read.group).expect("the replica has granted the read");
         let seed = if invocation.spec.is_write() { 0 } else { env.rng().next_u64() };
         replica.machine.set_clock(env.wall());
         replica.machine.read(invocation, self.shared.seeded_read_input(env, read.time, seed), out);
-        self.shared.collect_events(env, &mut replica.machine);
+        self.shared.observers.collect_events(env, &mut replica.machine);
     }
 }
 
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the
 /// group's forwarding session.
 pub(crate) fn local_leader<'a>(
-    replicas: &'a mut [ReplicaState],
+    replicas: &'a mut Replicas,
     forwarders: &[Forwarder],
     group: GroupId,
 ) -> Option<&'a mut Replica> {
-    let at = group.0 as usize;
-    if !forwarders.get(at)?.is_empty() {
+    if !forwarders.get(group.0 as usize)?.is_empty() {
         return None;
     }
-    replicas.get_mut(at)?.active_mut().filter(|replica| replica.is_serving())
+    replicas.get_mut(group).filter(|replica| replica.is_serving())
+}
+
+#[inline]
+pub(crate) fn encoded(op: &Op<'_>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode_op(&mut bytes, op);
+    bytes
 }

@@ -16,7 +16,7 @@ impl Node {
             self.complete_waiter(group, waiter, outcome);
             self.frontend().handle_coordinator_events();
         }
-        while let Some((waiter, result)) = self.raft.poll_cut() {
+        while let Some((waiter, result)) = self.raft.followers().poll_cut() {
             let io = &mut Io::new(&mut self.env, &mut self.connections);
             match waiter {
                 Waiter::Commit { id, .. } => self.coordinator.handle_cut(io, &mut self.raft, id, result),
@@ -33,12 +33,8 @@ impl Node {
             Outcome::Done(reply) => Ok(reply),
             Outcome::Fetched(values) => {
                 if let Waiter::Fetch { txn, round, part, .. } = waiter {
-                    self.coordinator.handle_occ_values(
-                        io,
-                        &mut self.raft,
-                        QuestionId { txn, round, part },
-                        *values,
-                    );
+                    let question = QuestionId { txn, round, part };
+                    self.coordinator.handle_occ_values(io, &mut self.raft, question, *values);
                 }
                 return;
             }
@@ -51,14 +47,16 @@ impl Node {
                 let reply = reply.unwrap_or_else(|error| error.to_resp());
                 self.connections.reply(ticket, &reply);
             }
-            Waiter::Scatter { id, group: part, .. } => self.frontend().handle_scatter_part(id, part, reply),
+            Waiter::Scatter { id, group: part, .. } => {
+                self.frontend().scatterer().handle_part(id, part, reply)
+            }
             Waiter::Search { id, group: part, .. } => self.frontend().handle_search_part(id, part, reply),
-            Waiter::Swap { id, .. } => self.frontend().handle_swap_reply(id, group, reply),
+            Waiter::Swap { id, .. } => self.frontend().swapper().handle_reply(id, group, reply),
             Waiter::Join(ticket) => self.handle_join_result(ticket, reply.ok()),
             Waiter::Catalog(ticket) => self.frontend().handle_catalog_result(ticket, reply),
-            Waiter::Blocked { id, .. } => self.frontend().handle_attempt_result(id, reply),
-            Waiter::Requeue(id) => self.frontend().handle_requeue_reply(id, reply),
-            Waiter::Migrate { id, at, .. } => self.frontend().handle_migration_reply(id, at, reply),
+            Waiter::Blocked { id, .. } => self.frontend().blocking().handle_attempt_result(id, reply),
+            Waiter::Requeue(id) => self.frontend().blocking().handle_requeue_reply(id, reply),
+            Waiter::Migrate { id, at, .. } => self.frontend().migrator().handle_reply(id, at, reply),
             Waiter::Watch(ticket) => self.frontend().handle_watch_versions(ticket, group, reply),
             Waiter::Exec(ticket) => self.frontend().handle_exec_single_shard(ticket, group, reply),
             Waiter::Commit { id, .. } => {
@@ -67,7 +65,7 @@ impl Node {
             Waiter::Page { id, .. } => {
                 self.coordinator.handle_page_read(&mut self.env, &self.raft, id, reply)
             }
-            Waiter::CatalogSync(client) => self.frontend().handle_catalog_index(client, reply),
+            Waiter::CatalogSync(client) => self.frontend().barrier().handle_index(client, reply),
             Waiter::Fence { database, number } => self.handle_fence_result(group, (database, number), reply),
             Waiter::Fetch { txn, round, part, .. } => {
                 self.coordinator.handle_occ_reply(io, &mut self.raft, QuestionId { txn, round, part }, reply)

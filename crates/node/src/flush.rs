@@ -39,7 +39,7 @@ impl Node {
         // `flush_commits` sends the barrier's release in this same round.
         self.frontend().exporter().snapshot_at_barrier();
         self.available.flush(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
-        self.frontend().poll_replica_waits();
+        self.frontend().wait_commands().poll_replica_waits();
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.available.tick_repair_commit(io, &mut self.raft);
         self.coordinator.flush_commits(io, &mut self.raft);
@@ -50,15 +50,15 @@ impl Node {
     /// Phase 2: hands results to their waiters. Results precede wake-ups, so that a wake-up finds its
     /// client's last attempt finished. Deferred reads follow the wake-ups, to which the reads have yielded.
     pub(crate) fn deliver_results(&mut self) {
-        self.frontend().flush_slow_log();
+        self.frontend().diagnostics().flush_slow_log();
         self.coordinator.poll_apply_waits(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         self.frontend().handle_coordinator_events();
         self.dispatch_completions();
         for digests in self.raft.take_own_digests() {
             self.handle_digests(self.env.me(), digests);
         }
-        for id in self.raft.take_wakeups() {
-            self.frontend().handle_wakeup(id);
+        for id in self.raft.waits().take_wakeups() {
+            self.frontend().blocking().handle_wakeup(id);
         }
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.raft.retry_deferred_reads(io);
@@ -84,7 +84,7 @@ impl Node {
         self.coordinator.flush_jobs(io, &mut self.raft);
         self.coordinator.flush_occ(io, &mut self.raft);
         self.frontend().handle_coordinator_events();
-        self.raft.flush_follower_reads(&mut Io::new(&mut self.env, &mut self.connections));
+        self.raft.followers().flush(&mut Io::new(&mut self.env, &mut self.connections));
     }
 
     /// Lets every layer act on a change of the catalog, if there was one.
@@ -95,10 +95,10 @@ impl Node {
         self.drops.request_cleanup();
         self.tick_database_drops();
         self.frontend().refresh_users();
-        self.frontend().refresh_outage_policy();
-        self.frontend().refresh_swap_hold();
+        self.connections.refresh_outage_policy(&self.raft);
+        self.frontend().swapper().refresh_hold();
         if change.databases_changed {
-            self.frontend().rebind_blocked_databases();
+            self.frontend().blocking().rebind_databases();
         }
         if !change.new_shards.is_empty() {
             self.frontend().handle_new_shards();

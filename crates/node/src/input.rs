@@ -23,11 +23,11 @@ impl Node {
             Input::Backlog { client, bytes } => self.frontend().handle_client_backlog(client, bytes),
             Input::ReadClosed { client } => self.frontend().handle_input_closed(client),
             Input::Closed { client } => self.frontend().handle_client_closed(client),
-            Input::ScriptTaskDone(task) => self.frontend().handle_script_task(*task),
+            Input::ScriptTaskDone(task) => self.frontend().loader().handle_script_task(*task),
             Input::LongOperationDone(operation) => self
                 .raft
                 .handle_long_operation(&mut Io::new(&mut self.env, &mut self.connections), *operation),
-            Input::Migrated { id, outcome } => self.frontend().handle_migration_transfer(id, outcome),
+            Input::Migrated { id, outcome } => self.frontend().migrator().handle_transfer(id, outcome),
 
             Input::Peer { from, bytes } => {
                 if let Some(frame) = self.env.delay_inbound(from, bytes) {
@@ -64,11 +64,11 @@ impl Node {
         if let DiskCompletion::Written { token, .. } = completion
             && let Some(took) = self.env.disk_mut().handle_written(token, now)
         {
-            self.frontend().record_fsync(took);
+            self.connections.record_fsync(&mut self.env, took);
         }
         match self.raft.handle_disk_completion(&mut Io::new(&mut self.env, &mut self.connections), completion)
         {
-            Some(DiskEvent::Synced(ticket)) => self.frontend().handle_local_sync(ticket),
+            Some(DiskEvent::Synced(ticket)) => self.frontend().wait_commands().handle_local_sync(ticket),
             Some(DiskEvent::SetAside(group, ticket, path)) => {
                 self.frontend().handle_set_aside(group, ticket, path)
             }
@@ -86,10 +86,10 @@ impl Node {
         if self.env.isolated() || self.env.dropped_peers().contains(&from) {
             return;
         }
-        if !self.raft.record_peer_activity(&mut self.env, from, bytes.is_empty()) {
+        if !self.raft.replicas_mut().record_peer_activity(&mut self.env, from, bytes.is_empty()) {
             return;
         }
-        let (mut decoder, is_readmitted) = (Decoder::new(bytes), self.raft.is_readmitted(from));
+        let (mut decoder, is_readmitted) = (Decoder::new(bytes), self.raft.removals().is_readmitted(from));
         while !decoder.is_empty() {
             match PeerMessage::decode(&mut decoder) {
                 // A readmitted node's catalog is outdated, including the users and their passwords, so that
@@ -130,7 +130,7 @@ impl Node {
             PeerMessage::Waits { group, session, message: WaitMessage::Lost }
                 if session == io.env.session() =>
             {
-                self.frontend().handle_waits_lost(from, group)
+                self.frontend().blocking().handle_waits_lost(from, group)
             }
             PeerMessage::Raft { .. }
             | PeerMessage::RaftHeartbeats(_)
@@ -184,7 +184,10 @@ impl Node {
             }
             PeerMessage::RunReply(reply) => self.coordinator.queue_run_reply(reply),
 
-            PeerMessage::Accesses(it) => self.raft.handle_accesses(io.env, self.raft.view().local_group, &it),
+            PeerMessage::Accesses(it) => {
+                let group = self.raft.view().local_group;
+                self.raft.replicas_mut().handle_accesses(io.env, group, &it)
+            }
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)
             }
@@ -221,8 +224,10 @@ impl Node {
                 &Vec::from_iter(groups.into_iter().map(|it| (it, None))),
             ),
             ReadMessage::AcknowledgingRequest(id, groups) => raft.handle_grant_request(io, from, id, &groups),
-            ReadMessage::Grant(grant) => raft.handle_grant(io, from, grant),
-            ReadMessage::Accesses(group, accesses) => raft.handle_accesses(io.env, group, &accesses),
+            ReadMessage::Grant(grant) => raft.followers().handle_grant(io, from, grant),
+            ReadMessage::Accesses(group, accesses) => {
+                raft.replicas_mut().handle_accesses(io.env, group, &accesses)
+            }
             ReadMessage::Delegation(read) => self.coordinator.handle_delegation(io, raft, from, read),
             ReadMessage::DelegationReply(id, replies) => {
                 self.coordinator.handle_delegation_reply(io, raft, id, replies)
@@ -233,7 +238,7 @@ impl Node {
     fn handle_frontend_message(&mut self, from: NodeId, message: PeerMessage) {
         match message {
             PeerMessage::Wakeup { session, id } if session == self.env.session() => {
-                self.frontend().handle_wakeup(id)
+                self.frontend().blocking().handle_wakeup(id)
             }
             PeerMessage::Broadcast { serial, id, request } => {
                 self.frontend().handle_broadcast_request(from, serial, id, &request)

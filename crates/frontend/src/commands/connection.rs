@@ -1,7 +1,10 @@
 //! Connection commands: AUTH, HELLO, SELECT, PING, ECHO, RESET and QUIT.
 
-use super::{CommandResult, is, lossy, syntax};
+use super::{CommandResult, syntax};
 use crate::connection::ClientOption;
+use crate::connection::hello::{BAD_NAME, Hello, check_name_length, is_printable};
+use crate::connection::ids::public_id;
+use crate::databases::{check_database, database_index_of};
 use crate::frontend::Frontend;
 use crate::swap::selection::Selection;
 use catalog::acl::DEFAULT;
@@ -9,81 +12,13 @@ use catalog::state::databases::mode_name;
 use command::{Error, Spec};
 use env::request::ConnectionId;
 use resp::Protocol;
-use resp::number::parse_integer;
 use status::format::{REDIS_VERSION, redis_mode, write_modules};
-use std::borrow::Cow;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-
-const BAD_NAME: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
-
-/// The longest client name, library name or library version (`client-name-bytes-max`).
-const NAME_BYTES_MAX: usize = 1 << 10;
 
 const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
     HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version \
     at the same time";
-
-/// True if the text is printable ASCII without spaces, and so can't break a line of CLIENT LIST.
-pub(super) fn is_printable(text: &[u8]) -> bool {
-    text.iter().all(u8::is_ascii_graphic)
-}
-
-/// Fails if a client's name, library or version is so long that CLIENT LIST could take much memory.
-pub(super) fn check_name_length(text: &[u8]) -> Result<(), String> {
-    match text.len() {
-        ..=NAME_BYTES_MAX => Ok(()),
-        _ => Err(format!(
-            "ERR a client's name, library or version may have {NAME_BYTES_MAX} bytes (client-name-bytes-max)"
-        )),
-    }
-}
-
-/// The options of HELLO.
-pub(crate) struct Hello<'a> {
-    pub(crate) protocol: Option<Protocol>,
-    /// The user name and the password of the AUTH option.
-    pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
-    name: Option<&'a [u8]>,
-}
-
-impl<'a> Hello<'a> {
-    /// Parses the arguments after the command's name.
-    pub(crate) fn parse(args: &[&'a [u8]]) -> Result<Self, Cow<'static, str>> {
-        let mut protocol = None;
-        if let Some(version) = args.first() {
-            protocol = Some(match parse_integer(version) {
-                Some(2) => Protocol::Resp2,
-                Some(3) => Protocol::Resp3,
-                Some(_) => return Err("NOPROTO unsupported protocol version".into()),
-                None => return Err("ERR Protocol version is not an integer or out of range".into()),
-            });
-        }
-        let (mut credentials, mut name) = (None, None);
-        let mut rest = args.get(1..).unwrap_or_default();
-        loop {
-            rest = match rest {
-                [] => break,
-                [option, user, password, rest @ ..] if is(option, "auth") => {
-                    credentials = Some((*user, *password));
-                    rest
-                }
-                [option, given, rest @ ..] if is(option, "setname") => {
-                    name = Some(*given);
-                    rest
-                }
-                [option, ..] => {
-                    return Err(format!("ERR Syntax error in HELLO option '{}'", lossy(option)).into());
-                }
-            };
-        }
-        if name.is_some_and(|name| !is_printable(name)) {
-            return Err(BAD_NAME.into());
-        }
-        name.map_or(Ok(()), check_name_length)?;
-        Ok(Self { protocol, credentials, name })
-    }
-}
 
 impl Frontend<'_> {
     pub(super) fn connection_command(
@@ -95,17 +30,17 @@ impl Frontend<'_> {
         match (spec.name, args) {
             ("ping", [_]) => self.ping(connection, None),
             ("ping", [_, text]) => self.ping(connection, Some(text)),
-            ("echo", [_, text]) => self.reply(connection, |reply| reply.bulk(text)),
+            ("echo", [_, text]) => self.reply(connection).with(|reply| reply.bulk(text)),
             ("select", [_, index]) => return self.select(connection, index),
             ("auth", _) => return self.auth(connection, args),
             ("hello", _) => return self.hello(connection, args[0], &args[1..]),
             ("quit", _) => {
-                self.reply(connection, |reply| reply.ok());
-                self.close_after_reply(connection);
+                self.reply(connection).with(|reply| reply.ok());
+                self.invalidator().close_after_reply(connection);
             }
             ("reset", _) => self.reset(connection),
             // Every node serves every key, so there is no mode to switch.
-            ("readonly" | "readwrite" | "asking", _) => return self.reply_ok(connection),
+            ("readonly" | "readwrite" | "asking", _) => return self.reply(connection).ok(),
             ("ping", _) => return Err(Error::Arity("ping").text().into_owned().into()),
             (name, _) => return Err(format!("ERR '{name}' isn't answered by this release").into()),
         }
@@ -113,15 +48,15 @@ impl Frontend<'_> {
     }
 
     fn select(&mut self, connection: ConnectionId, arg: &[u8]) -> CommandResult {
-        let index = match self.database_index_of(arg) {
+        let index = match database_index_of(self.raft, arg) {
             Some(index) => index,
             None => command::args::database_index(arg).map_err(|error| error.text().into_owned())?,
         };
-        self.check_database(index)?;
+        check_database(self.raft, index)?;
         if let Some(client) = self.connections.get(connection) {
             client.selection = Selection::new(index);
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 
     fn auth(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
@@ -133,11 +68,11 @@ impl Frontend<'_> {
             }
             [command, password] => {
                 self.authenticate(connection, command, DEFAULT, password)?;
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
             [command, user, password] => {
                 self.authenticate(connection, command, user, password)?;
-                self.reply_ok(connection)
+                self.reply(connection).ok()
             }
             _ => Err(syntax()),
         }
@@ -184,15 +119,11 @@ impl Frontend<'_> {
             if is_sentinel { "sentinel" } else { redis_mode(self.raft.view().failover.emulation) };
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database();
-        let id = self.public_id(id);
+        let id = public_id(self.env, self.raft, id);
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
-        let zone = self
-            .env
-            .config()
-            .zone
-            .clone()
-            .or_else(|| self.raft.catalog()?.zone_of(self.env.me()).map(String::from));
-        self.reply(connection, |reply| {
+        let recorded = || self.raft.catalog()?.zone_of(self.env.me()).map(String::from);
+        let zone = self.env.config().zone.clone().or_else(recorded);
+        self.reply(connection).with(|reply| {
             reply.map(7 + usize::from(mode.is_some()) + usize::from(zone.is_some()));
             for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
                 reply.text(field);
@@ -224,15 +155,15 @@ impl Frontend<'_> {
 
     /// RESET: restores the connection's initial state.
     fn reset(&mut self, connection: ConnectionId) {
-        let (user, open) = (self.state.users.default().clone(), self.is_passwordless());
+        let (user, open) = (self.state.users.default().clone(), self.state.users.is_passwordless());
         let Some(client) = self.connections.get(connection) else { return };
         client.reset();
         client.set_user(user, open);
         let id = client.id();
         self.state.subscriptions.forget(id);
-        self.disable_tracking(id);
-        self.end_monitoring(id);
-        self.reply(connection, |reply| reply.simple("RESET"));
+        self.invalidator().disable_tracking(id);
+        self.monitoring().remove(id);
+        self.reply(connection).with(|reply| reply.simple("RESET"));
     }
 
     pub(super) fn set_name(&mut self, connection: ConnectionId, name: &[u8]) -> CommandResult {
@@ -243,6 +174,6 @@ impl Frontend<'_> {
         if let Some(client) = self.connections.get(connection) {
             client.set(ClientOption::Name(name));
         }
-        self.reply_ok(connection)
+        self.reply(connection).ok()
     }
 }

@@ -2,7 +2,7 @@
 //! while a node is close to its memory cap. No budget covers this state, so the resident memory is its only
 //! limit (`docs/decisions/0060-memory.md`).
 
-use crate::frontend::Frontend;
+use super::Admitter;
 use command::{Flags, Scope, Spec, id};
 use env::request::ConnectionId;
 
@@ -19,7 +19,7 @@ const REPLACED_BYTES_MAX: usize = 4 << 10;
 const NO_ROOM: &str = "OOM not executed: a node is close to its memory cap, and has no room for what this command \
                        would keep. End watches and subscriptions, delete keys, or raise the cap";
 
-impl Frontend<'_> {
+impl Admitter<'_> {
     /// Refuses a command if there is no room for the state that it would retain. Returns true if refused.
     #[inline]
     pub(crate) fn refuse_if_retaining(
@@ -47,7 +47,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
         is_replaced: bool,
     ) -> bool {
-        if !self.raft.may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
+        if !self.raft.memory().may_grant(self.env) && self.env.config().memory_cap_bytes.is_none() {
             return false;
         }
         let bytes: usize = args.iter().map(|arg| 2 * arg.len() + ARGUMENT_BYTES).sum();
@@ -58,13 +58,14 @@ impl Frontend<'_> {
         // Every node keeps the catalog, so an index or a user needs room on all of them.
         let is_in_catalog = spec.id == id::FT_CREATE || spec.name == "acl|setuser";
         let fits_everywhere =
-            || self.raft.least_allowance(self.env).is_none_or(|it| bytes <= it.growth_bytes);
-        if (!is_in_catalog || fits_everywhere()) && self.raft.retain_beside_resident(self.env, bytes) {
+            || self.raft.memory().least_allowance(self.env).is_none_or(|it| bytes <= it.growth_bytes);
+        if (!is_in_catalog || fits_everywhere())
+            && self.raft.memory_mut().retain_beside_resident(self.env, bytes)
+        {
             return false;
         }
         base::mark!("retaining_command_refused");
-        self.connections.get(connection).into_iter().for_each(|client| client.transaction.abort());
-        self.reply_error(connection, NO_ROOM);
+        self.connections.reject(connection, NO_ROOM);
         true
     }
 }

@@ -1,10 +1,16 @@
 //! MONITOR: streams the commands of this node's clients, in Redis's format. Other nodes' clients aren't
 //! covered. Secrets are redacted, and administrative commands are omitted.
 
-use crate::frontend::Frontend;
+use crate::connection::Connections;
 use command::{Flags, Scope, Spec, id};
+use coordinator::Coordinator;
+use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
+use multiraft::MultiRaft;
+use shard::error_counts::add_errors;
+use shard::op::args_of;
+use shard::scripting::call_log::CallLog;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
@@ -37,31 +43,40 @@ impl Monitors {
     }
 }
 
-impl Frontend<'_> {
+/// A handle that adds and removes monitors, and shows them commands.
+#[derive(Debug)]
+pub(crate) struct Monitoring<'a> {
+    pub(crate) monitors: &'a mut Monitors,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a Env,
+    pub(crate) raft: &'a MultiRaft,
+    pub(crate) coordinator: &'a mut Coordinator,
+}
+
+impl Monitoring<'_> {
     /// MONITOR: makes the client a monitor.
-    pub(crate) fn begin_monitoring(&mut self, connection: ConnectionId) {
+    pub(crate) fn add(&mut self, connection: ConnectionId) {
         if let Some(client) = self.connections.get(connection) {
             let id = client.id();
-            self.state.monitors.clients.insert(id);
+            self.monitors.clients.insert(id);
             self.coordinator.set_monitored(true);
         }
         self.connections.reply_now(connection, |out| out.extend_from_slice(b"+OK\r\n"));
     }
 
     /// Removes a client from the monitors.
-    pub(crate) fn end_monitoring(&mut self, client: ClientId) {
-        self.state.monitors.clients.remove(&client);
-        self.coordinator.set_monitored(!self.state.monitors.is_empty());
+    pub(crate) fn remove(&mut self, client: ClientId) {
+        self.monitors.clients.remove(&client);
+        self.coordinator.set_monitored(!self.monitors.is_empty());
     }
 
     /// Shows a command to the monitors; for EXEC, its queued commands first.
-    pub(crate) fn feed_monitors(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+    pub(crate) fn feed(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if spec.id == id::EXEC
             && let Some(client) = self.connections.get(connection)
         {
             for (spec, args) in client.transaction.commands().to_vec() {
-                let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-                self.monitor_command(connection, spec, &args);
+                self.monitor_command(connection, spec, &args_of(&args));
             }
         }
         self.monitor_command(connection, spec, args);
@@ -89,12 +104,12 @@ impl Frontend<'_> {
     fn push_to_monitors(&mut self, from: &str, spec: &Spec, args: &[&[u8]], except: Option<ClientId>) {
         let wall = self.env.wall().0;
         let mut line = format!("+{}.{:03}000 [{from}]", wall / 1000, wall % 1000);
-        let allowance = self.raft.fit_to_resident(self.env, self.raft.allowance(self.env));
+        let allowance = self.raft.memory().fit_to_resident(self.env, self.raft.memory().allowance(self.env));
         let bytes_max = allowance.map_or(usize::MAX, |it| it.work_bytes / WORK_PER_SHOWN_BYTE);
         write_arguments(&mut line, &redacted(spec, args), bytes_max);
         line.push_str("\r\n");
         let watchers: Vec<ClientId> =
-            self.state.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
+            self.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
         let line = self.connections.share_message(line.into_bytes());
         for id in watchers {
             if let Some(connection) = self.connections.find_open(id) {
@@ -102,6 +117,27 @@ impl Frontend<'_> {
                 // One transaction or script can cause any number of lines.
                 self.connections.count_message(connection, line.len());
             }
+        }
+    }
+
+    /// Adds scripts' calls to the statistics, and sends them to MONITOR clients.
+    pub(crate) fn report_script_calls(&mut self, calls: CallLog) {
+        for (id, count) in calls.counts {
+            let Some(spec) = command::by_id(id) else { continue };
+            self.connections.stats_mut().record_script_calls(
+                spec,
+                count.calls.into(),
+                count.failed.into(),
+                count.rejected.into(),
+            );
+        }
+        for (name, count) in calls.errors {
+            add_errors(self.connections.errors_mut(), &name, count);
+        }
+        for (database, spec, args) in calls.monitored {
+            let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
+            let index = self.raft.view().databases.iter().position(|known| *known == Some(database));
+            self.monitor_script_call(index.unwrap_or_default(), spec, &args);
         }
     }
 }
@@ -178,6 +214,18 @@ pub(crate) fn quoted(arg: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{quoted, redacted, write_arguments};
+    use crate::testing::{Fixture, parse};
+
+    #[test]
+    fn a_monitor_sees_the_commands_of_other_clients_except_administrative_ones() {
+        let (mut node, monitor) = Fixture::new();
+        let other = node.connect(env::api::ClientId(2));
+        node.frontend().monitoring().add(monitor);
+        for (spec, args) in ["get k", "config get port"].map(parse) {
+            node.frontend().monitoring().feed(other, spec, &args);
+        }
+        assert_eq!(node.take_output(), r#"+OK +1000.000000 [0 127.0.0.1:1] "get" "k""#);
+    }
 
     #[test]
     fn non_printable_bytes_are_escaped() {

@@ -4,8 +4,7 @@
 //! Invariant: either all of a connection's pending commands on a shard wait at the local follower, or the
 //! last one is on its way to the leader. In the second case, the next command must go to the leader too.
 
-use crate::connection::{Batch, Client};
-use crate::frontend::Frontend;
+use crate::connection::{Batch, Client, Connections};
 use base::GroupId;
 use env::request::{ConnectionId, Waiter};
 use env::trace::TraceKey;
@@ -14,7 +13,15 @@ use env::{Env, Io};
 use multiraft::{LocalRead, MultiRaft};
 use shard::op::{Invocation, encode_invocation};
 
-impl Frontend<'_> {
+/// A handle that serves or submits clients' reads. It needs no feature's state.
+#[derive(Debug)]
+pub(crate) struct ShardReader<'a> {
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) env: &'a mut Env,
+    pub(crate) raft: &'a mut MultiRaft,
+}
+
+impl ShardReader<'_> {
     /// Serves or submits a read on one shard. Returns false if the read must wait for held replies.
     pub(super) fn submit_read(
         &mut self,
@@ -26,7 +33,7 @@ impl Frontend<'_> {
         let (ordered, is_behind_run) = (client.has_pending_at(group), client.has_held_replies());
         let mut yields = false;
         if !ordered
-            && (client.can_hold_reply() || self.raft.is_leased(self.env, group))
+            && (client.can_hold_reply() || self.raft.replicas().is_leased(self.env, group))
             && let Some(read) = self.raft.begin_local_read(
                 &mut Io::new(self.env, self.connections),
                 group,
@@ -56,19 +63,14 @@ impl Frontend<'_> {
         if yields {
             self.connections.suspend(connection);
         }
-        self.raft.read(
-            &mut Io::new(self.env, self.connections),
-            group,
-            Waiter::Client(ticket),
-            query.into(),
-            ordered,
-        );
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.read(io, group, Waiter::Client(ticket), query.into(), ordered);
         // Suspend in two cases. Later commands must not overtake a read that yields to a woken client, or
         // pile up behind a long read. And a connection that always has a read pending would never return to
         // local reads.
         let is_stuck = ordered
             && self.raft.is_serving(group)
-            && !self.raft.is_leased(self.env, group)
+            && !self.raft.replicas().is_leased(self.env, group)
             && !self.raft.has_value_caches();
         if let Some(client) = self.connections.get(connection)
             && (yields || is_stuck && !client.has_more() && client.batch() == Some(Batch::Reads(group)))
@@ -106,7 +108,8 @@ impl Frontend<'_> {
     pub(super) fn forward_waiting_reads(&mut self, connection: ConnectionId, group: GroupId) {
         if let Some(client) = self.connections.at(connection).filter(|it| it.reads_at_follower(group)) {
             let client = client.id();
-            self.raft.forward_waiting_reads(&mut Io::new(self.env, self.connections), group, client);
+            let io = &mut Io::new(self.env, self.connections);
+            self.raft.followers().forward_waiting_reads(io, group, client);
         }
     }
 
@@ -122,18 +125,19 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return false };
         let grant_min = client.grant_min(self.raft.next_grant_request());
         let accepts_stale = self.raft.view().reads.accepts_stale(client.user().name());
-        let stale = if accepts_stale { self.raft.stale_grant(self.env, group) } else { None };
+        let stale = if accepts_stale { self.raft.followers().stale_grant(self.env, group) } else { None };
         if let Some(grant) = stale.filter(|_| !ordered)
             && (grant_min.is_some_and(|min| grant.request >= min)
                 || base::bug!(self.env.config().bugs.reads.stale_ignores_replies))
-            && self.raft.permits_stale_read(self.env, &grant, read)
+            && self.raft.followers().permits_stale_read(self.env, &grant, read)
         {
             self.trace_read(connection, group, Kind::Stale, grant.age_ms());
-            self.connections
-                .reply_now(connection, |out| self.raft.run_stale_read(self.env, &grant, read, out));
+            self.connections.reply_now(connection, |out| {
+                self.raft.followers().run_stale_read(self.env, &grant, read, out)
+            });
             return true;
         }
-        if !self.raft.should_await_grant(self.env, group, read) {
+        if !self.raft.followers().should_await_grant(self.env, group, read) {
             return false;
         }
         let follows_forwarded = ordered && !client.reads_at_follower(group);
@@ -152,7 +156,7 @@ impl Frontend<'_> {
             client.keep_grant_min(grant_min);
             client.set_reads_at_follower(group, true);
         }
-        self.raft.await_grant(self.env, group, ticket, read);
+        self.raft.followers().await_grant(self.env, group, ticket, read);
         true
     }
 

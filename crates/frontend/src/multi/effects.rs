@@ -1,10 +1,13 @@
 //! Predicts the effects of a transaction's gateway commands, which need no shard, without running them.
 
 use super::conflicts::{Cause, Changes, Use, UsedKeys};
+use super::plan::Planner;
 use super::subscriptions::ChangedSubscriptions;
-use crate::commands::connection::Hello;
-use crate::commands::scripting::libraries_in_dump;
-use crate::frontend::Frontend;
+use crate::connection::hello::Hello;
+use crate::databases::database_index_of;
+use crate::indexes::index_prefixes;
+use crate::scripts::dump::libraries_in_dump;
+use crate::swap::parse_swap;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex};
 use bytes::Bytes;
@@ -56,7 +59,7 @@ pub(super) struct Earlier<'a> {
     pub(super) subscriptions: ChangedSubscriptions,
 }
 
-impl Frontend<'_> {
+impl Planner<'_> {
     pub(super) fn record_connection_effect<'a>(
         &self,
         earlier: &mut Earlier<'a>,
@@ -64,9 +67,8 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&'a [u8]],
     ) {
-        let user_of = |name: &[u8]| {
-            earlier.users.get(name).or_else(|| Some(self.state.users.get(name)?.user())).cloned()
-        };
+        let user_of =
+            |name: &[u8]| earlier.users.get(name).or_else(|| Some(self.users.get(name)?.user())).cloned();
         let access =
             |name: &[u8], user| (Arc::new(Access::new(Bytes::copy_from_slice(name), user)), spec.name);
         let (credentials, protocol) = match (spec.id, args) {
@@ -115,7 +117,8 @@ impl Frontend<'_> {
             }
             (id::FUNCTION_LOAD, [.., source]) => sources.push(source.clone()),
             (id::FUNCTION_RESTORE, [_, _, dump, ..]) => {
-                sources = libraries_in_dump(dump, self.raft.least_allowance(self.env)).unwrap_or_default()
+                sources =
+                    libraries_in_dump(dump, self.raft.memory().least_allowance(self.env)).unwrap_or_default()
             }
             _ => {}
         }
@@ -146,8 +149,7 @@ impl Frontend<'_> {
                 resp::number::parse_integer(args[2]).map(Use::Slot).into_iter().for_each(record)
             }
             id::CLUSTER_SLOT_STATS => record(Use::Prefix(Vec::new())),
-            id::FT_INFO => self
-                .index_prefixes(database, args[1])
+            id::FT_INFO => index_prefixes(self.raft, database, args[1])
                 .into_iter()
                 .flatten()
                 .cloned()
@@ -164,7 +166,8 @@ impl Frontend<'_> {
                     if name == NOTIFY_KEYSPACE_EVENTS
                         && let Some(classes) = EventClasses::parse(&value)
                     {
-                        earlier.events = (classes != self.raft.event_classes()).then_some(spec.name);
+                        earlier.events =
+                            (classes != self.raft.observers().event_classes()).then_some(spec.name);
                     } else if ["listpack", "ziplist", "intset"].iter().any(|form| name.contains(form))
                         && self.raft.catalog().and_then(|it| it.setting(&name)) != Some(&value)
                     {
@@ -187,7 +190,7 @@ impl Frontend<'_> {
         // A name moves with its database.
         let index_of = |arg| {
             database_index(arg).ok().or_else(|| {
-                let index = self.database_index_of(arg)?;
+                let index = database_index_of(self.raft, arg)?;
                 let moved = earlier
                     .mapping
                     .iter()
@@ -200,13 +203,13 @@ impl Frontend<'_> {
         };
         let replaced = match (spec.id, args) {
             (id::SWAPDB, _) => {
-                let pair @ Pair(a, b) = self.parse_swap(args).ok()??;
+                let pair @ Pair(a, b) = parse_swap(self.raft, args).ok()??;
                 let (of_a, of_b) = database_at(a).zip(database_at(b))?;
                 earlier.mapping.extend([(a, (Some(of_b), spec.name)), (b, (Some(of_a), spec.name))]);
                 return Some(pair);
             }
             (id::SELECT, [_, arg]) => {
-                match self.database_index_of(arg).and_then(|it| self.raft.database(it)) {
+                match database_index_of(self.raft, arg).and_then(|it| self.raft.database(it)) {
                     Some(planned) => {
                         (earlier.selected, earlier.new_selection) = ((index_of(arg)?, Some(planned)), None)
                     }

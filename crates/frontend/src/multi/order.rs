@@ -10,7 +10,8 @@ use super::QueuedCommands;
 use super::advance::counts_keys;
 use super::conflicts::{Cause, ScriptGuard, Use, refusal};
 use super::effects::Earlier;
-use crate::frontend::Frontend;
+use super::plan::Planner;
+use crate::databases::database_index_of;
 use bytes::Bytes;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::state::swaps::Pair;
@@ -44,7 +45,7 @@ pub(super) struct Ordered {
     pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
 }
 
-impl Frontend<'_> {
+impl Planner<'_> {
     /// Predicts the state at each command of a client's transaction. The error is the reason to refuse it.
     pub(super) fn check_order(
         &mut self,
@@ -61,7 +62,7 @@ impl Frontend<'_> {
             let args = args_of(owned);
             let denied = match &earlier.user {
                 Some((user, _)) => user.check(spec, &args).err(),
-                None => self.acl_denial(connection, spec, &args),
+                None => self.connections.acl_denial(connection, spec, &args),
             };
             ordered.denied.push(denied);
             ordered.protocols.push(earlier.protocol.unwrap_or(protocol));
@@ -71,7 +72,7 @@ impl Frontend<'_> {
             if matches!(spec.scope, Scope::Connection | Scope::Node) {
                 has_effects = true;
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
-                earlier.subscriptions.record(&self.state.subscriptions, client, spec, owned);
+                earlier.subscriptions.record(self.subscriptions, client, spec, owned);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args);
@@ -173,7 +174,7 @@ impl Frontend<'_> {
         } else if !earlier.has_changes && earlier.user.is_none() {
             ordered.in_advance.push(position);
         } else if spec.id != id::INFO || args.iter().any(|arg| is(arg, "keyspace")) {
-            let named = (spec.id == id::DATABASE_INFO).then(|| self.database_index_of(args[2]));
+            let named = (spec.id == id::DATABASE_INFO).then(|| database_index_of(self.raft, args[2]));
             let is_counted =
                 |id| named.is_none_or(|index| index.and_then(|it| self.raft.database(it)) == Some(id));
             for database in self.raft.view().databases.iter().flatten().filter(|id| is_counted(**id)) {
@@ -236,5 +237,30 @@ impl Ordered {
     fn end_swap_group(&mut self, earlier: &mut Earlier<'_>) {
         let first = std::mem::replace(&mut earlier.swap_group, self.pairs.len());
         self.swaps[first..].iter_mut().for_each(|(_, count)| *count = self.pairs.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::QueuedCommands;
+    use crate::testing::{Fixture, parse};
+    use bytes::Bytes;
+    use catalog::acl::permissions::Access;
+    use resp::Protocol;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_queued_hello_changes_the_protocol_of_the_later_commands_only() {
+        let (mut node, connection) = Fixture::new();
+        let catalog = catalog::Catalog::bootstrap(&node.env.config().initial_cluster(), 1, [0, 0]);
+        let (name, user) = catalog.users().first_key_value().expect("there is a default user");
+        let client = node.connections.get(connection).expect("it is open");
+        client.set_user(Arc::new(Access::new(name.clone(), user.clone())), true);
+        let commands = ["get k", "hello 2", "get k"]
+            .map(parse)
+            .map(|(spec, args)| (spec, args.into_iter().map(Bytes::copy_from_slice).collect()));
+        let queued = QueuedCommands { commands: commands.into(), ..QueuedCommands::default() };
+        let ordered = node.frontend().planner().check_order(connection, &queued).expect("nothing conflicts");
+        assert_eq!(ordered.protocols, [Protocol::Resp3, Protocol::Resp3, Protocol::Resp2]);
     }
 }

@@ -4,10 +4,9 @@
 //! the parts show each transaction whole or not at all, as in a split local read. If one part fails, the
 //! whole cut fails.
 
-use super::{is_locked, suits_followers};
-use crate::groups::MultiRaft;
+use super::queue::permits_read;
+use super::{Follower, Followers, is_locked, suits_followers};
 use crate::indexes::ForkRequest;
-use crate::replica::Replica;
 use crate::shared::Context;
 use base::{GroupId, MappingEpoch};
 use bytes::Bytes;
@@ -112,10 +111,10 @@ impl Cuts {
     }
 }
 
-impl MultiRaft {
+impl Followers<'_> {
     /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether the
     /// read has begun. The result comes from `poll_cut`.
-    pub fn read_at_followers(
+    pub fn read_cut(
         &mut self,
         env: &mut Env,
         waiter: Waiter,
@@ -129,21 +128,23 @@ impl MultiRaft {
             })
         };
         let work = parts.iter().map(|(group, part)| (*group, Work::Operations(part.operations.clone())));
-        parts.iter().all(|(group, part)| self.follower(*group).is_some() && is_plain(part))
+        let follows = |group| self.replicas.follower(self.view, group).is_some();
+        parts.iter().all(|(group, part)| follows(*group) && is_plain(part))
             && self.begin_cut(env, waiter, work.collect())
     }
 
     /// Begins to fork `indexes` on all their shards at this node's followers, if that is likely to succeed.
     /// Returns whether the cut has begun. The forks come from `poll_cut`.
-    pub fn fork_at_followers<'a>(
+    pub fn fork_cut<'a>(
         &mut self,
         env: &mut Env,
         waiter: Waiter,
         indexes: impl Iterator<Item = (&'a Definition, MappingEpoch)>,
     ) -> bool {
-        let forks = indexes.flat_map(|(definition, epoch)| self.fork_requests(definition, epoch));
-        let work: Option<Vec<_>> =
-            forks.map(|(group, fork)| self.follower(group).map(|_| (group, Work::Fork(fork)))).collect();
+        let forks = indexes.flat_map(|(definition, epoch)| ForkRequest::all(self.view, definition, epoch));
+        let work: Option<Vec<_>> = forks
+            .map(|(group, fork)| self.replicas.follower(self.view, group).map(|_| (group, Work::Fork(fork))))
+            .collect();
         work.is_some_and(|work| self.begin_cut(env, waiter, work))
     }
 
@@ -183,7 +184,7 @@ impl MultiRaft {
     }
 }
 
-impl Replica {
+impl Follower<'_> {
     /// Reads one part of a cut at `point`, which this replica has reached. Fails the cut if that isn't
     /// possible.
     pub(super) fn end_part(&mut self, cx: &mut Context, part: Part, point: Option<Point>) {
@@ -192,8 +193,9 @@ impl Replica {
         // taken.
         let point = point.filter(|point| point.term == self.raft.term());
         let point = point.filter(|point| match &part.work {
-            Work::Operations(it) => decode(it)
-                .is_some_and(|op| self.permits_read(cx.shared, &op, point) && !is_cold(&self.machine, &op)),
+            Work::Operations(it) => decode(it).is_some_and(|op| {
+                permits_read(self.machine, cx.shared, &op, point) && !is_cold(self.machine, &op)
+            }),
             Work::Fork(_) => true,
         });
         let input = point.map(|Point { time, .. }| cx.shared.read_input(cx.env, time));
@@ -207,7 +209,7 @@ impl Replica {
                 outcome.map(|it| result.outcomes.push((self.group, it))).is_some()
             }
             Work::Fork(request) => request
-                .execute(&mut self.machine, input.time)
+                .execute(self.machine, input.time)
                 .map(|it| result.forks.insert(part.position, it))
                 .is_some(),
         });
@@ -217,7 +219,7 @@ impl Replica {
         if !is_read || result.outcomes.len() + result.forks.len() == *parts {
             cuts.finish(cx.env, part.cut, is_read);
         }
-        cx.shared.record_result(result_bytes);
+        cx.shared.memory.record_result(result_bytes);
         self.make_room_for_accesses(cx.env, cx.shared);
     }
 }

@@ -5,20 +5,23 @@
 //! LRU and LFU are approximated as in Redis, by random sampling into a pool of the best recent candidates. No
 //! recency or frequency list is kept, and a step costs the same for any number of keys.
 
-use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::{Limit, Victims};
-use crate::groups::{MultiRaft, ReplicaState};
+use super::{MemoryView, OVERSHOOT_BYTES_MAX};
+use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
+use crate::shared::Shared;
+use crate::submit::encoded;
 use base::{DatabaseId, Duration, GroupId, NodeId, Revision, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::RESTORE_KEY;
 use catalog::memory::EvictionStrategy;
 use catalog::state::databases::is_available;
+use catalog::view::CatalogView;
 use env::request::Waiter;
 use env::{Env, Io};
 use keyspace::Keyspace;
 use keyspace::eviction::{Among, Candidate};
-use shard::op::{Evicted, Op, encode_op};
+use shard::op::{Evicted, Op};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The capacity of the eviction pool.
@@ -72,7 +75,7 @@ struct Chosen(BTreeMap<(usize, DatabaseId), BTreeSet<Bytes>>);
 
 /// The state needed to choose victims.
 struct Search<'a> {
-    replicas: &'a [ReplicaState],
+    replicas: &'a Replicas,
     led: &'a [LedShard],
     among: Among<'a>,
     samples: u32,
@@ -81,7 +84,24 @@ struct Search<'a> {
     pool: &'a mut EvictionPool,
 }
 
+/// A handle that makes room for writes: it evicts keys at the local leaders.
+pub struct Evictor<'a> {
+    pub(super) replicas: &'a mut Replicas,
+    pub(super) shared: &'a mut Shared,
+    pub(super) view: &'a CatalogView,
+    pub(super) eviction_pools: &'a mut EvictionPools,
+}
+
 impl MultiRaft {
+    /// The handle that evicts keys.
+    #[inline]
+    pub fn evictor(&mut self) -> Evictor<'_> {
+        let Self { replicas, shared, view, eviction_pools, .. } = self;
+        Evictor { replicas, shared, view, eviction_pools }
+    }
+}
+
+impl Evictor<'_> {
     /// Evicts keys if used and pending memory exceed the limit and the policy allows it. The step is bounded;
     /// the rest is evicted before the next command or in later flushes.
     #[inline]
@@ -97,23 +117,13 @@ impl MultiRaft {
     /// arguments.
     pub(crate) fn free_memory_for(&mut self, io: &mut Io, group: GroupId, op: &Op<'_>) {
         if self.shared.memory.is_limited()
-            && let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
+            && let Some(replica) = self.replicas.get_mut(group)
         {
-            self.shared.memory.next_growth = replica.unmetered_gap_bytes(&self.shared.context(io), op);
+            self.shared.memory.next_growth =
+                replica.admission().unmetered_gap_bytes(&self.shared.context(io), op);
         }
         self.free_memory(io);
         self.shared.memory.next_growth = 0;
-    }
-
-    /// Whether this node should refuse a command that may add data, without asking its shard's leader. A
-    /// follower can't evict, and is above its limit until the leader has done so.
-    #[inline]
-    pub fn is_out_of_memory(&self) -> bool {
-        let memory = &self.shared.memory;
-        let can_leader_evict =
-            |it: &Replica| !it.is_serving() && memory.first_victims(it, Limit::Node).is_some();
-        // Only this node stores its local group.
-        memory.is_full(Some(self.view.local_group)) && !self.replicas().any(can_leader_evict)
     }
 
     fn evict(&mut self, io: &mut Io) {
@@ -128,7 +138,7 @@ impl MultiRaft {
             let (limit, steps) = (quota.limit, memory.victims_of(quota.limit));
             let has_evicted = steps.into_iter().any(|victims| self.evict_among(io, at, victims));
             let may_find_more = has_evicted
-                || !self.replicas().any(|it| it.may_evict(io.env) && it.machine.keyspace().is_some());
+                || !self.replicas.iter().any(|it| it.may_evict(io.env) && it.machine.keyspace().is_some());
             let quotas = &mut self.shared.memory.quotas.all[at..];
             quotas[0].state.is_exhausted = !may_find_more;
             if has_evicted && limit == Limit::Local {
@@ -147,12 +157,12 @@ impl MultiRaft {
         let has_database = |database| memory.is_among(victims, database);
         let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
         let led =
-            quota.groups.iter().filter_map(|group| self.replica(*group).filter(|it| it.may_evict(io.env)));
+            quota.groups.iter().filter_map(|it| self.replicas.get(*it)).filter(|it| it.may_evict(io.env));
         let is_spared = |it: &Replica| quota.floors.spares(it.group, memory.kept_bytes(quota.limit, it));
         let has_keys = |it: &Replica| {
             it.machine
                 .keyspace()
-                .is_some_and(|keys| evictable_keys(keys, among) > it.admission.removing_count())
+                .is_some_and(|keys| evictable_keys(keys, among) > it.proposals.removing_count())
         };
         // Floors hold only while another shard can evict: no write is refused for the sake of a floor.
         let spares = led.clone().any(is_spared)
@@ -167,17 +177,15 @@ impl MultiRaft {
         let awaits_peer = quota.node == io.env.me() && self.awaits_peer_eviction(io.env, among);
         let mut excess =
             if awaits_peer { quota.own_excess(memory.next_growth) } else { quota.excess(memory.next_growth) };
+        let step = (quota.node, victims.limit, victims.policy.name, victims.is_own);
         let mut search = Search {
-            replicas: &self.replicas,
+            replicas: self.replicas,
             led: &led,
             among,
             samples: memory.limits.samples,
             now,
             rng: io.env.rng(),
-            pool: self
-                .eviction_pools
-                .entry((quota.node, victims.limit, victims.policy.name, victims.is_own))
-                .or_default(),
+            pool: self.eviction_pools.entry(step).or_default(),
         };
         let mut taken = Chosen::default();
         while excess > 0 && count < KEYS_MAX && (count < keys_max || excess > OVERSHOOT_BYTES_MAX) {
@@ -198,7 +206,7 @@ impl MultiRaft {
     /// excess.
     fn awaits_peer_eviction(&self, env: &Env, among: Among<'_>) -> bool {
         let has_database = |database| is_available(database) && (among.has_database)(database);
-        let local = self.replica(self.view.local_group).and_then(|replica| replica.machine.keyspace());
+        let local = self.replicas.get(self.view.local_group).and_then(|replica| replica.machine.keyspace());
         let rank = env.active_peers().filter(|node| *node < env.me()).take(TURNS_MAX).count() as u32;
         self.shared.memory.exceeded_since.is_some_and(|since| env.now().since(since) < TURN * rank)
             && local.is_some_and(|keyspace| {
@@ -207,17 +215,26 @@ impl MultiRaft {
     }
 
     fn propose_eviction(&mut self, io: &mut Io, index: usize, victims: &[Victim]) {
-        let Some(replica) = self.replicas[index].active_mut() else { return };
+        let Some(replica) = self.replicas.get_mut(GroupId(index as u32)) else { return };
         for victim in victims {
-            replica.mark_removing(
-                &mut self.shared.context(io),
-                (victim.database, victim.key.clone()),
-                victim.memory_bytes,
-            );
+            let key = (victim.database, victim.key.clone());
+            replica.proposals.mark_removing(&mut self.shared.context(io), key, victim.memory_bytes);
         }
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, &Op::Evict(victims.iter().map(Victim::log_entry).collect()));
+        let bytes = encoded(&Op::Evict(victims.iter().map(Victim::log_entry).collect()));
         replica.write_encoded(&mut self.shared.context(io), Waiter::None, None, &bytes);
+    }
+}
+
+impl MemoryView<'_> {
+    /// Whether this node should refuse a command that may add data, without asking its shard's leader. A
+    /// follower can't evict, and is above its limit until the leader has done so.
+    #[inline]
+    pub fn is_out_of_memory(&self) -> bool {
+        let memory = self.memory;
+        let can_leader_evict =
+            |it: &Replica| !it.is_serving() && memory.first_victims(it, Limit::Node).is_some();
+        // Only this node stores its local group.
+        memory.is_full(Some(self.view.local_group)) && !self.replicas.iter().any(can_leader_evict)
     }
 }
 
@@ -271,7 +288,7 @@ impl EvictionPool {
 
 impl<'a> Search<'a> {
     fn replica(&self, index: usize) -> Option<&'a Replica> {
-        self.replicas.get(index)?.active()
+        self.replicas.get(GroupId(index as u32))
     }
 
     /// The next victim: an expired key if there is one, otherwise the policy's choice.
@@ -295,7 +312,7 @@ impl<'a> Search<'a> {
     fn is_evictable(&self, taken: &Chosen, index: usize, database: DatabaseId, key: &[u8]) -> bool {
         let chosen = taken.0.get(&(index, database)).is_some_and(|keys| keys.contains(key));
         let is_evictable = |replica: &Replica| {
-            !replica.admission.is_removing(database, key) && replica.may_remove_key(database, key)
+            !replica.proposals.is_removing(database, key) && replica.locks().may_remove_key(database, key)
         };
         !chosen && key != RESTORE_KEY && self.replica(index).is_some_and(is_evictable)
     }
@@ -310,7 +327,7 @@ impl<'a> Search<'a> {
             }
             let chosen = taken.0.iter().filter(|((other, _), _)| *other == index);
             let count =
-                replica.admission.removing_count() + chosen.map(|(_, keys)| keys.len() as u64).sum::<u64>();
+                replica.proposals.removing_count() + chosen.map(|(_, keys)| keys.len() as u64).sum::<u64>();
             let is_taken = |database, key: &[u8]| !self.is_evictable(taken, index, database, key);
             let candidate = keyspace.next_to_expire(self.among, self.now, count, &is_taken)?;
             let in_time = until.is_none_or(|until| candidate.deadline.is_some_and(|at| at <= until));

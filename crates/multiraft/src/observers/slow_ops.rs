@@ -1,14 +1,16 @@
 //! Finds the operations of local clients that belong in the slow log, and records their timelines.
 
-use crate::shared::{Context, Shared};
+use super::Observers;
+use crate::shared::Context;
+use crate::submit::encoded;
 use base::{GroupId, Index, Time};
 use bytes::Bytes;
 use env::Env;
-use env::request::Waiter;
+use env::request::{ReplyTicket, Waiter};
 use env::trace::record::{Kind, TraceEvent};
-use shard::op::{BatchReader, encode_op};
+use shard::op::BatchReader;
 
-impl Shared {
+impl Observers {
     /// Queues a completed operation for the slow log if it was slow. `timeline` holds the operation's trace
     /// events.
     #[inline]
@@ -20,12 +22,7 @@ impl Shared {
         op: &[u8],
         timeline: &[(Time, Kind, u64)],
     ) {
-        let (Waiter::Client(ticket) | Waiter::Exec(ticket)) = waiter else { return };
-        if env
-            .config()
-            .slow_log_threshold
-            .is_some_and(|threshold| env.now().since(ticket.since()) >= threshold)
-        {
+        if let Some(ticket) = slow_client(env, waiter) {
             let event = |(at, kind, number): &(Time, Kind, u64)| TraceEvent {
                 after: at.since(ticket.since()),
                 node: env.me(),
@@ -36,6 +33,18 @@ impl Shared {
             self.slow_ops.push((ticket, Bytes::copy_from_slice(op), timeline.iter().map(event).collect()));
         }
     }
+
+    /// Like `record_slow`, but shares the bytes of a large write instead of copying them.
+    pub(crate) fn record_slow_upload(&mut self, env: &Env, waiter: Waiter, op: &Bytes) {
+        self.slow_ops.extend(slow_client(env, waiter).map(|ticket| (ticket, op.clone(), Vec::new())));
+    }
+}
+
+/// The waiter's ticket, if it is a local client that has waited long enough for the slow log.
+#[inline]
+fn slow_client(env: &Env, waiter: Waiter) -> Option<ReplyTicket> {
+    let (Waiter::Client(ticket) | Waiter::Exec(ticket)) = waiter else { return None };
+    (env.now().since(ticket.since()) >= env.config().slow_log_threshold?).then_some(ticket)
 }
 
 /// Queues the slow client operations of a committed batch for the slow log. `proposed` is the batch's group,
@@ -46,22 +55,19 @@ pub(crate) fn record_slow_batch(
     waiters: &[Waiter],
     proposed: (GroupId, Time, Index),
 ) {
-    let Some(threshold) = cx.env.config().slow_log_threshold else { return };
-    let now = cx.env.now();
-    let is_slow = |waiter: &Waiter| matches!(waiter, Waiter::Client(ticket) | Waiter::Exec(ticket) if now.since(ticket.since()) >= threshold);
+    let (env, observers) = (&*cx.env, &mut cx.shared.observers);
+    let is_slow = |waiter: &Waiter| slow_client(env, *waiter).is_some();
     // Decode the batch only if it has a slow operation.
-    if !waiters.iter().any(is_slow) {
+    if env.config().slow_log_threshold.is_none() || !waiters.iter().any(is_slow) {
         return;
     }
     let Ok(mut reader) = BatchReader::new(batch) else { return };
     for waiter in waiters {
         let Ok(Some((_, op))) = reader.next() else { return };
         if is_slow(waiter) {
-            let mut bytes = Vec::new();
-            encode_op(&mut bytes, &op);
             let (group, since, index) = proposed;
-            let events = [(since, Kind::Proposed, index.0), (now, Kind::Committed, index.0)];
-            cx.shared.record_slow(cx.env, group, *waiter, &bytes, &events);
+            let events = [(since, Kind::Proposed, index.0), (env.now(), Kind::Committed, index.0)];
+            observers.record_slow(env, group, *waiter, &encoded(&op), &events);
         }
     }
 }

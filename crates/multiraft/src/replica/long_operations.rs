@@ -9,12 +9,11 @@
 
 use super::Replica;
 use crate::forward::without_attempt;
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::shared::Context;
 use crate::values::Purpose;
-use base::UnixMillis;
 use base::codec::{Decode, Encode};
-use base::{Duration, Entry, GroupId, NodeId, Time};
+use base::{Duration, Entry, GroupId, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use env::Io;
 use env::api::{LongOperation, LongWork, ValueTask};
@@ -22,6 +21,7 @@ use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
 use env::wire::indexes::PinAnswer;
+use raft::Raft;
 use search::wire::{Answer, Question, Subject};
 use shard::StateMachine;
 use shard::errors::RequestError;
@@ -51,21 +51,6 @@ impl Replica {
         self.forked_at = cx.env.now();
         cx.env.emit(LongWork::Write(entry.index, fork).into_effect(self.group));
         true
-    }
-
-    /// Starts to compute the digests that the last entry has asked for.
-    pub(super) fn start_digests(&mut self, cx: &mut Context, request: DigestRequest) {
-        // Without a leader, the log is being replayed, and the request is old.
-        let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
-        match self.machine.keyspace().and_then(|keyspace| fork.cold_values(keyspace)) {
-            Some(load) => {
-                let purpose = Purpose::Digests(request.asker, request.id);
-                cx.shared.values.start(cx.env, self.group, purpose, ValueTask::Digests(load, fork));
-            }
-            None => cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(self.group)),
-        }
-        // Followers would otherwise apply the entry only with the next heartbeat.
-        cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
     }
 }
 
@@ -130,8 +115,8 @@ pub(super) fn answer_search(
         return Some(Outcome::Rejected(RequestError::UnknownReply));
     };
     let needs_count = matches!(question.subject, Subject::Status(_))
-        && cx.shared.established_indexes.includes(question.index)
-        && !cx.shared.lacks_index_memory(cx.env);
+        && cx.shared.searches.is_established(question.index)
+        && !cx.shared.memory.lacks_index_memory(cx.env);
     let answer = match machine.answer_search(question, time) {
         // Programs name new keys by the number of documents, so that number must not fall during a rebuild.
         Ok(Answer::Status(status)) if needs_count && status.is_listing() => Answer::Retry.to_bytes(),
@@ -159,16 +144,18 @@ impl MultiRaft {
                 end_long_read(cx, group, waiter, Outcome::Done(task.into_output()))
             }
             LongWork::Pin(asker, id, task) => {
-                self.answer_pin(io, asker, PinAnswer { id, has_pin: true, answer: task.into_output() })
+                let answer = PinAnswer { id, has_pin: true, answer: task.into_output() };
+                self.indexer().answer_pin(io, asker, answer)
             }
             LongWork::Digests(asker, id, fork) => send_digests(cx, asker, id, *fork),
-            LongWork::Values(id, task) => self.handle_value_task(io, id, task),
+            LongWork::Values(id, task) => self.cold_values().handle_task(io, id, task),
             LongWork::Write(index, fork) => {
                 // A snapshot may have replaced the state meanwhile.
-                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
                 let is_next = |entry: &Entry| entry.index == index;
-                if let Some(replica) =
-                    replica.filter(|replica| replica.unapplied.front().is_some_and(is_next))
+                if let Some(replica) = self
+                    .replicas
+                    .get_mut(group)
+                    .filter(|replica| replica.unapplied.front().is_some_and(is_next))
                 {
                     replica.machine.set_fork(fork);
                     replica.resume_apply(cx);
@@ -176,4 +163,25 @@ impl MultiRaft {
             }
         }
     }
+}
+
+/// Starts to compute the digests that the last entry has asked for.
+pub(super) fn start_digests(
+    group: GroupId,
+    raft: &mut Raft,
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    request: DigestRequest,
+) {
+    // Without a leader, the log is being replayed, and the request is old.
+    let Some(fork) = raft.leader().and_then(|_| machine.fork_digests(request)) else { return };
+    match machine.keyspace().and_then(|keyspace| fork.cold_values(keyspace)) {
+        Some(load) => {
+            let purpose = Purpose::Digests(request.asker, request.id);
+            cx.shared.values.start(cx.env, group, purpose, ValueTask::Digests(load, fork));
+        }
+        None => cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(group)),
+    }
+    // Followers would otherwise apply the entry only with the next heartbeat.
+    cx.env.peers().keys().for_each(|node| raft.announce_commit(*node));
 }

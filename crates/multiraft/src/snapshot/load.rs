@@ -5,7 +5,8 @@
 //! A loading replica neither serves nor applies, and none of its earlier state is in memory.
 
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::{MultiRaft, ReplicaState, Replicas};
+use crate::shared::Shared;
 use crate::startup::Source;
 use crate::values::open_file;
 use base::value_file::ValueFile;
@@ -135,10 +136,8 @@ impl SnapshotLoader {
         let Some(bytes) = bytes.filter(|_| is_valid) else { return LoadProgress::Pending };
         self.fetch = None;
         base::mark!("corrupt_chunk_fetched_from_peer");
-        env.log(
-            Level::Warn,
-            format!("{}: a chunk of its snapshot was corrupt; it was repaired from node {from}", self.group),
-        );
+        let text = "a chunk of its snapshot was corrupt; it was repaired from node";
+        env.log(Level::Warn, format!("{}: {text} {from}", self.group));
         let (snapshot, number) = (self.record.id(), self.next);
         let op = DiskOp::SnapshotChunk { group: self.group, snapshot, number, bytes: bytes.clone() };
         env.append_to_wal(op);
@@ -153,11 +152,8 @@ impl SnapshotLoader {
                     machine.init_local_group();
                 } else if let Some((keyspace, cache)) = machine.keyspace_mut().zip(env.config().value_cache) {
                     keyspace.enable_value_cache(cache.value_bytes_min, env.config().bugs.values);
-                    self.reading = Some(open_file(
-                        env,
-                        DiskRead::Load(self.group),
-                        Some((self.group, self.record.id())),
-                    ));
+                    let snapshot = (self.group, self.record.id());
+                    self.reading = Some(open_file(env, DiskRead::Load(self.group), Some(snapshot)));
                 }
                 self.machine = Some(Box::new(machine));
             }),
@@ -197,23 +193,25 @@ impl ReplicaState {
                 Source::Snapshot(load) => Some(load),
                 Source::Parent(_) => None,
             },
-            Self::Active(replica) => replica.loader_mut(),
+            Self::Active(replica) => replica.snapshots.loader_mut(),
+        }
+    }
+}
+
+impl Replicas {
+    /// Reads the next chunk, unless the loader waits for something.
+    pub(crate) fn resume_snapshot_loader(&mut self, shared: &mut Shared, env: &mut Env, group: GroupId) {
+        let load = self[group].loader_mut();
+        if let Some(load) = load.filter(|load| load.reading.is_none() && load.fetch.is_none()) {
+            shared.values.touch(group);
+            if !shared.values.await_spills(env, &shared.memory.spills, group) {
+                load.read_next(env);
+            }
         }
     }
 }
 
 impl MultiRaft {
-    /// Reads the next chunk, unless the loader waits for something.
-    pub(crate) fn resume_snapshot_loader(&mut self, env: &mut Env, group: GroupId) {
-        let load = self.replicas[group.0 as usize].loader_mut();
-        if let Some(load) = load.filter(|load| load.reading.is_none() && load.fetch.is_none()) {
-            self.shared.values.touch(group);
-            if !self.shared.values.await_spills(env, group) {
-                load.read_next(env);
-            }
-        }
-    }
-
     /// Handles a chunk read; `bytes` is `None` if it failed.
     pub(crate) fn handle_snapshot_read(
         &mut self,
@@ -234,9 +232,13 @@ impl MultiRaft {
         chunk: ChunkId,
         bytes: Option<Bytes>,
     ) {
-        let active = self.replicas.get_mut(chunk.group.0 as usize).and_then(ReplicaState::active_mut);
+        let active = self.replicas.get_mut(chunk.group);
         match active.filter(|replica| !replica.is_loading()) {
-            Some(replica) => replica.handle_chunk(&mut self.shared.context(io), from, chunk, bytes),
+            Some(replica) => {
+                if let Some(failure) = replica.snapshots.handle_chunk(io.env, from, chunk, bytes) {
+                    replica.step(&mut self.shared.context(io), failure);
+                }
+            }
             None => self.step_snapshot_loader(io, chunk.group, |load, env| {
                 load.handle_chunk(env, from, chunk, bytes)
             }),
@@ -250,7 +252,7 @@ impl MultiRaft {
         group: GroupId,
         step: impl FnOnce(&mut SnapshotLoader, &mut Env) -> LoadProgress,
     ) {
-        let Some(state) = self.replicas.get_mut(group.0 as usize) else { return };
+        let Some(state) = self.replicas.state_mut(group) else { return };
         let id = match state {
             ReplicaState::Absent | ReplicaState::Damaged(_) => return,
             ReplicaState::Loading(loading) => loading.id,
@@ -258,7 +260,7 @@ impl MultiRaft {
         };
         let Some(load) = state.loader_mut() else { return };
         match step(load, io.env) {
-            LoadProgress::Pending => self.resume_snapshot_loader(io.env, group),
+            LoadProgress::Pending => self.replicas.resume_snapshot_loader(&mut self.shared, io.env, group),
             LoadProgress::Done(machine) => match state {
                 ReplicaState::Active(replica) => {
                     replica.finish_install(&mut self.shared.context(io), *machine)

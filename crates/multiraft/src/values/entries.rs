@@ -8,11 +8,13 @@ use super::Purpose;
 use super::repair::{Damage, RETRY};
 use crate::replica::Replica;
 use crate::shared::Context;
-use base::{Duration, Entry, Index, Time};
+use base::{Duration, Entry, GroupId, Index, Time};
 use env::Env;
 use env::api::Level;
 use keyspace::Keyspace;
 use keyspace::cold::{ColdValue, Load};
+use raft::Raft;
+use shard::StateMachine;
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,8 +35,6 @@ pub(crate) struct ReplicaValues {
     loads: BTreeMap<u64, Option<Index>>,
     /// The last entry whose loads were begun ahead of its turn.
     prefetched: Index,
-    /// The size of the values that the open batch needs and that may be cold.
-    pub(crate) batch_bytes: u64,
     /// After a failed load, the next load for an index waits until this time.
     index_retry_at: Time,
     /// When an index that waits for memory is logged again.
@@ -63,7 +63,16 @@ impl ReplicaValues {
     }
 }
 
-impl Replica {
+/// A handle that loads one replica's cold values into its state machine.
+pub(crate) struct ValueLoader<'a> {
+    pub(super) group: GroupId,
+    pub(super) values: &'a mut ReplicaValues,
+    pub(super) machine: &'a mut StateMachine,
+    /// Mutable so that a replica with an unreadable value can ask for a snapshot.
+    pub(super) raft: &'a mut Raft,
+}
+
+impl ValueLoader<'_> {
     /// Whether `entry` must wait for values before it is applied. If so, the replica is resumed later.
     #[inline]
     pub(crate) fn awaits_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
@@ -73,7 +82,7 @@ impl Replica {
 
     fn prepare_values(&mut self, cx: &mut Context, entry: &Entry, later: &VecDeque<Entry>) -> bool {
         let before = self.values.wait.take();
-        if before.is_none() && cx.shared.values.await_spills(cx.env, self.group) {
+        if before.is_none() && cx.shared.values.await_spills(cx.env, &cx.shared.memory.spills, self.group) {
             base::mark!("entry_waits_for_spills");
             self.values.wait = Some(Wait::Room);
             return true;
@@ -136,26 +145,26 @@ impl Replica {
         self.values.loads.insert(id, entry);
     }
 
-    /// Handles the end of a load, whose values are installed.
-    pub(super) fn handle_loaded(&mut self, cx: &mut Context, id: u64, failure: Option<String>) {
-        let Some(entry) = self.values.loads.remove(&id) else { return };
+    /// Handles the end of a load, whose values are installed. Returns whether the `next` entry to apply has
+    /// waited for this load, and can go on.
+    pub(super) fn handle_loaded(
+        &mut self,
+        cx: &mut Context,
+        id: u64,
+        failure: Option<String>,
+        next: Option<Index>,
+    ) -> bool {
+        let Some(entry) = self.values.loads.remove(&id) else { return false };
         if entry.is_none() {
             self.values.index_retry_at = failure.map_or(Time::ZERO, |_| cx.env.now() + RETRY / 2);
-            return self.load_indexed_values(cx);
-        }
-        if self.values.wait == Some(Wait::Loads) && self.unapplied.front().map(|next| next.index) == entry {
+            self.load_indexed_values(cx);
+        } else if self.values.wait == Some(Wait::Loads) && next == entry {
             match failure {
                 Some(why) => self.stop_for_repair(cx, why),
-                None if self.values.is_loading(entry) => {}
-                None => self.resume_apply(cx),
+                None => return !self.values.is_loading(entry),
             }
         }
-    }
-
-    pub(super) fn resume_after_spills(&mut self, cx: &mut Context) {
-        if self.values.wait == Some(Wait::Room) {
-            self.resume_apply(cx);
-        }
+        false
     }
 
     /// Loads the next values that a new index covers.
@@ -167,7 +176,7 @@ impl Replica {
             && cx.env.now() >= self.values.index_retry_at
             && let Some(load) = keyspace.next_indexed_load()
         {
-            if !cx.shared.lacks_index_memory(cx.env) {
+            if !cx.shared.memory.lacks_index_memory(cx.env) {
                 return self.start_load(cx, None, load);
             }
             self.values.index_retry_at = cx.env.now() + RETRY;
@@ -176,6 +185,14 @@ impl Replica {
                 cx.env.log(Level::Error, format!("{}: {INDEX_WAITS}", self.group));
             }
         }
+    }
+}
+
+impl Replica {
+    #[inline]
+    pub(crate) fn value_loader(&mut self) -> ValueLoader<'_> {
+        let Self { group, values, machine, raft, .. } = self;
+        ValueLoader { group: *group, values, machine, raft }
     }
 
     /// Whether a follower drops this message, because it can't apply the entries that it already has. The
@@ -195,5 +212,28 @@ impl Replica {
             // A new leader must be able to commit its first entry.
             && self.raft.term_of(self.raft.commit_index()) == Some(message.term)
             && (matches!(wait, Wait::Repair(_)) || unapplied_bytes() as u64 > settings.queue_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode, empty_shard, leader};
+
+    #[test]
+    fn entry_goes_on_after_its_last_load_and_stops_at_a_failed_load() {
+        for failure in [None, Some("a value is unreadable".to_string())] {
+            let (next, mut node, has_failed) = (Some(Index(4)), TestNode::new(), failure.is_some());
+            let values = &mut ReplicaValues {
+                wait: Some(Wait::Loads),
+                loads: [(1, next), (2, next)].into(),
+                ..Default::default()
+            };
+            let mut loader =
+                ValueLoader { group: GROUP, values, machine: &mut empty_shard(), raft: &mut leader() };
+            assert!(!loader.handle_loaded(&mut node.context(), 1, None, next));
+            assert_eq!(loader.handle_loaded(&mut node.context(), 2, failure, next), !has_failed);
+            assert_eq!(loader.values.stop_error(GROUP, loader.raft).is_some(), has_failed);
+        }
     }
 }

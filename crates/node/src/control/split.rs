@@ -86,7 +86,7 @@ impl Node {
             },
             (SplitStep::Release, _) if self.splitter.held_for == Some(attempt) => {
                 (self.splitter.held_for, self.splitter.drains_for) = (None, None);
-                self.frontend().release_split_hold();
+                self.frontend().split_holder().release();
             }
             (SplitStep::Release, _) => {}
         }
@@ -94,7 +94,7 @@ impl Node {
 
     fn report_drained(&mut self) {
         if let Some((attempt, leader)) = self.splitter.held_for.zip(self.splitter.drains_for)
-            && self.frontend().is_drained_for_split()
+            && self.frontend().split_holder().is_drained()
         {
             self.splitter.drains_for = None;
             self.send_split_step(leader, attempt, SplitStep::Drained);
@@ -142,7 +142,7 @@ impl Node {
         }
         if self.raft.view().has_closing_database {
             // The extra `ATTEMPT_TIME` covers the pause before the next attempt.
-            self.raft.prioritize_split(open, attempt.until + ATTEMPT_TIME);
+            self.raft.replicas_mut().prioritize_split(open, attempt.until + ATTEMPT_TIME);
         }
         attempt.awaited.retain(|node| *node == self.env.me() || self.env.is_in_contact(*node));
         // The gateways seldom drain before their transactions have ended, which would hide the bug.

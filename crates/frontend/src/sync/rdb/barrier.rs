@@ -108,9 +108,8 @@ impl Exporter<'_> {
             return;
         }
         let client = reply_to.client();
-        if let Some(group) =
-            self.raft.view().shards.iter().copied().find(|group| self.raft.lacks_majority(self.env, *group))
-        {
+        let (shards, leaders) = (&self.raft.view().shards, self.raft.leaders());
+        if let Some(&group) = shards.iter().find(|group| leaders.lacks_majority(self.env, **group)) {
             return self.fail_export(export_id, &RequestError::NoQuorum(group).to_resp());
         }
         if self.has_export_past_waiting() || !parts.iter().all(|part| self.is_part_ready(part)) {
@@ -123,14 +122,8 @@ impl Exporter<'_> {
             .map(lock_database);
         let (locks, last_slots) = (Locks::new(locks), self.raft.view().slots.last_slots());
         let part = |group: &GroupId| {
-            (
-                *group,
-                lock_set::freeze_part(
-                    locks.clone(),
-                    last_slots.get(group).copied(),
-                    self.raft.view().swaps.epoch(),
-                ),
-            )
+            let (last_slot, epoch) = (last_slots.get(group).copied(), self.raft.view().swaps.epoch());
+            (*group, lock_set::freeze_part(locks.clone(), last_slot, epoch))
         };
         let parts = self.raft.view().shards.iter().map(part).collect();
         let ticket = self.coordinator.freeze(self.env, export_id, client, parts);
@@ -187,7 +180,8 @@ impl Exporter<'_> {
                     own || (replica.machine().has_prepared(id) && !replica.has_snapshot_lease(now))
                 });
                 if is_held
-                    && let Some(begun) = self.raft.ensure_current_snapshot(self.env, part.group)
+                    && let Some(mut snapshots) = self.raft.snapshots_of(part.group)
+                    && let Some(begun) = snapshots.ensure_current(self.env)
                     && let Some(replica) = self.raft.replica(part.group)
                 {
                     (part.stage, part.fields_expire) = (Stage::Writing(begun), replica.fields_expire());
@@ -231,7 +225,7 @@ impl Exporter<'_> {
         for part in &mut export.parts {
             // Abort by id: the snapshot may predate the export, and the replica may be writing a newer one.
             if let Stage::Writing(id) = part.stage {
-                self.raft.abort_snapshot(self.env, part.group, id);
+                self.raft.snapshots_of(part.group).into_iter().for_each(|it| it.abort(self.env, id));
             }
             (part.stage, part.source) = (Stage::Pending, None);
         }

@@ -33,14 +33,8 @@ impl Exporter<'_> {
         for part in export.parts[export.part_index..].iter().filter(|part| part.is_remote) {
             let bound = part.source.filter(|_| barrier.is_some()).map(|source| source.node);
             if let Some(node) = bound.or_else(|| self.raft.leader_of(self.env, part.group)) {
-                self.env.send(
-                    node,
-                    &PeerMessage::LeaseSnapshot(SnapshotLeaseRequest {
-                        group: part.group,
-                        export_id,
-                        barrier,
-                    }),
-                );
+                let request = SnapshotLeaseRequest { group: part.group, export_id, barrier };
+                self.env.send(node, &PeerMessage::LeaseSnapshot(request));
             }
         }
         if let Some((node, name, requested_at)) =
@@ -55,7 +49,8 @@ impl Exporter<'_> {
     /// Handles a lease request from an exporting node.
     pub fn handle_snapshot_lease_request(&mut self, by: NodeId, request: SnapshotLeaseRequest) {
         let is_exporting = self.is_exporting();
-        if let Some(grant) = self.raft.grant_snapshot_lease(self.env, by, request, is_exporting) {
+        let Some(mut snapshots) = self.raft.snapshots_of(request.group) else { return };
+        if let Some(grant) = snapshots.grant_lease(self.env, by, request, is_exporting) {
             self.env.send(by, &PeerMessage::SnapshotLeased(request, grant));
         }
     }

@@ -260,14 +260,8 @@ impl Coordinator {
         } else {
             parts.into_iter().map(|(group, part)| (group, lock_set::read_part(part))).collect()
         };
-        self.begin_two_phase(
-            io,
-            raft,
-            owner,
-            since,
-            if writes { CommitKind::Write } else { CommitKind::Read },
-            parts,
-        );
+        let kind = if writes { CommitKind::Write } else { CommitKind::Read };
+        self.begin_two_phase(io, raft, owner, since, kind, parts);
     }
 
     /// Commits by taking over the locks held under `lock_id`. This goes through the log even if the

@@ -332,11 +332,8 @@ impl Blocking<'_> {
 
     fn attempt(&mut self, id: u64, woken: bool) {
         let token = WaitToken { session: self.env.session(), id };
-        let is_held = self
-            .blocked
-            .commands
-            .get(&id)
-            .is_some_and(|it| self.swaps.is_held_locally(self.raft, it.database));
+        let command = self.blocked.commands.get(&id);
+        let is_held = command.is_some_and(|it| self.swaps.is_held_locally(self.raft, it.database));
         let Some(command) = self.blocked.commands.get_mut(&id) else { return };
         self.blocked.busy.insert(id);
         // The time that a probe has taken counts towards the request timeout.

@@ -227,11 +227,9 @@ impl<'a> Frontend<'a> {
         self.connections.schedule_refused_clients(self.env, self.raft);
         self.env.counters_mut().clients = self.connections.len() as u64;
         let mut limits = self.env.config().output_limits;
-        if let Some(allowance) = self
-            .raft
-            .memory()
-            .allowance(self.env)
-            .filter(|it| !(1..it.work_bytes).contains(&limits.replica.hard_bytes))
+        let allowance = self.raft.memory().allowance(self.env);
+        if let Some(allowance) =
+            allowance.filter(|it| !(1..it.work_bytes).contains(&limits.replica.hard_bytes))
         {
             // Writers don't wait for an attached replica, so its output must fit under the memory cap.
             limits.replica.hard_bytes = allowance.work_bytes;

@@ -297,13 +297,9 @@ impl Frontend<'_> {
         let (held_bytes, held_args) = held.map_or((0, 0), |queued| {
             (queued.memory_bytes() + queued.node_commands * SHORT_REPLY_BYTES_MAX, queued.args)
         });
-        let oversized = self.connections.check_request_size(
-            self.env,
-            self.raft,
-            connection,
-            held_bytes + bytes,
-            held_args + args.len(),
-        );
+        let (all_bytes, all_args) = (held_bytes + bytes, held_args + args.len());
+        let oversized =
+            self.connections.check_request_size(self.env, self.raft, connection, all_bytes, all_args);
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes_max = self.env.config().write_bytes_max;

@@ -36,7 +36,7 @@ impl MultiRaft {
                 self.uploads.handle_piece_outcome(cx, group, (transfer, position, end), outcome)
             }
             (Waiter::Upload { transfer, .. }, outcome) => {
-                self.uploads.handle_upload_outcome(&mut self.shared.context(io), group, transfer, outcome)
+                self.uploads.handle_outcome(&mut self.shared.context(io), group, transfer, outcome)
             }
             (Waiter::StartupBarrier, outcome) => self.startup_barrier.handle_index(outcome),
             (_, outcome) => return Some(outcome),

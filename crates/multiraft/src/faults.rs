@@ -52,7 +52,7 @@ impl MultiRaft {
             return;
         }
         let former = env.replace_faults(faults.clone());
-        // `check_clock_skew` has already logged the clock faults, with the offset.
+        // `Clocks::check_skew` has already logged the clock faults, with the offset.
         let is_clock_logged = env.clock_skewed() || env.clock_agreement().differ;
         for fault in faults.iter().filter(|it| !(former.contains(it) || it.is_of_clock() && is_clock_logged))
         {

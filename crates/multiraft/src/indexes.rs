@@ -185,6 +185,7 @@ pub(crate) struct Indexer<'a> {
 
 impl MultiRaft {
     /// The handle that changes the indexes.
+    #[inline]
     pub(crate) fn indexer(&mut self) -> Indexer<'_> {
         let Self { indexing, replicas, shared, view, .. } = self;
         Indexer { indexing, replicas, shared, view }
@@ -199,13 +200,8 @@ impl MultiRaft {
     /// Forks an index on all its shards in one step. That requires that this node leads the shards, that it
     /// needs no round of heartbeats, and that no shard has a prepared write. As for a split local read, the
     /// forks show each transaction whole or not at all.
-    pub fn fork_index(
-        &mut self,
-        io: &mut Io,
-        definition: &Definition,
-        epoch: MappingEpoch,
-    ) -> Option<Vec<Fork>> {
-        let requests = ForkRequest::all(&self.view, definition, epoch);
+    pub fn fork_index(&mut self, io: &mut Io, index: &Definition, epoch: MappingEpoch) -> Option<Vec<Fork>> {
+        let requests = ForkRequest::all(&self.view, index, epoch);
         let is_leased = requests.iter().all(|(group, _)| self.replicas.is_leased(io.env, *group));
         is_leased.then(|| self.fork_at_leaders(io, &requests))?
     }

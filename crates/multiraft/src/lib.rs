@@ -5,7 +5,27 @@
 //! `env`. Most inputs only mark a replica as dirty. A *flush* then proposes, persists and sends once for all
 //! of them.
 //!
-//! A [`replica::Replica`] is made of components, such as `Proposals`, `ShardClock` and `Snapshots`, and lends
+//! # Components
+//!
+//! [`MultiRaft`] itself only orders the steps that cross components, such as a write, a tick or a replica's
+//! creation. It owns these components:
+//!
+//! | component | state |
+//! |---|---|
+//! | [`groups::Replicas`] | the table of replicas, and through it the catalog |
+//! | [`Memory`] | the accounting, the limits, the quotas and the members' reports |
+//! | `Observers` | tracked keys, the replication stream, keyspace events and slow operations |
+//! | `LeaderHints`, `Relocations`, `Removals`, `DistanceMeter` | what is known about the peers |
+//! | `Timers`, `Ticks`, `Heartbeats` | when the periodic work is due |
+//! | `StoredIdentity` | the generations, the quarantine, the timing and the record of silence |
+//! | `Uploads`, `Values`, `Indexing`, `Searches` | the large writes, loads, builds and searches in progress |
+//!
+//! A part that needs several components is a *handle*: a struct that borrows just those, and never calls
+//! `MultiRaft`. `Leaders`, `MemoryView`, `Indexes` and `Service` only read. `Accounting`, `Evictor`,
+//! `ColdValues`, `Followers`, `Indexer`, `Peeker`, `Waits`, `LocalGroup`, `Clocks` and `Timekeeper` can
+//! change the fields that they borrow mutably.
+//!
+//! A [`replica::Replica`] is made of components too, such as `Proposals` and `Snapshots`, and lends
 //! its fields to handles, such as `Admission` and `Wakeups`. The module [`replica`] lists them all.
 //!
 //! # Entry points
@@ -54,7 +74,7 @@
 //! | [`groups`] | the table of replicas and their life cycle, the catalog view and the local group |
 //! | `election_timeout` | follows a change of the cluster's election timeout |
 //! | `indexes` | defines, builds and forks the replicas' search indexes |
-//! | `shared` | the settings and result queues that all replicas share |
+//! | `shared` | the components and result queues that a replica can reach |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
 //! | `tick` | timeouts, membership and leadership, for the groups in which something happens |
 //! | `per_group` | sets and sums that need no pass over all groups |

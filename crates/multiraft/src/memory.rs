@@ -225,6 +225,7 @@ pub struct Accounting<'a> {
 
 impl MultiRaft {
     /// The accounting, for the memory that the layers above take.
+    #[inline]
     pub fn memory_mut(&mut self) -> &mut Memory {
         &mut self.shared.memory
     }

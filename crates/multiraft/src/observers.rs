@@ -51,11 +51,13 @@ pub struct Observers {
 
 impl MultiRaft {
     /// The observers, to attach them and to take what has been recorded for them.
+    #[inline]
     pub fn observers_mut(&mut self) -> &mut Observers {
         &mut self.shared.observers
     }
 
     /// The state of the observers.
+    #[inline]
     pub fn observers(&self) -> &Observers {
         &self.shared.observers
     }
@@ -174,5 +176,23 @@ impl Observers {
     #[inline]
     pub(crate) fn record_lost_events(&mut self, are_lost: bool) {
         self.has_lost_events |= are_lost;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gap_reaches_only_the_attached_observers() {
+        let mut observers = Observers::default();
+        observers.set_streaming(true);
+        observers.report_gap("a reason");
+        assert_eq!((observers.take_key_changes().len(), observers.take_stream_changes().len()), (0, 1));
+        observers.set_streaming(false);
+        observers.set_tracking(&mut crate::tests::TestNode::new().env, true);
+        observers.report_gap("a reason");
+        assert_eq!(observers.take_key_changes(), [KeyChange::anything()]);
+        assert!(observers.take_stream_changes().is_empty());
     }
 }

@@ -111,17 +111,12 @@ impl Peeker<'_> {
         keys: &[DatabaseKey],
         now: UnixMillis,
     ) {
-        let wanted = keys.iter().map(|(database, key)| FetchKey {
-            database: *database,
-            key,
-            level: FetchLevel::Value,
-        });
+        let level = FetchLevel::Value;
+        let wanted = keys.iter().map(|(database, key)| FetchKey { database: *database, key, level });
         let op = Op::Fetch(wanted.collect(), Default::default());
         let (cx, reader) = (&mut self.shared.context(io), (group, Reader::Waiter(waiter)));
-        let has_started = self
-            .replicas
-            .get_mut(group)
-            .is_some_and(|it| start_if_cold(&mut it.machine, cx, reader, &op, now));
+        let replica = self.replicas.get_mut(group);
+        let has_started = replica.is_some_and(|it| start_if_cold(&mut it.machine, cx, reader, &op, now));
         base::invariant!("the values that are peeked from the disk are cold", has_started);
         self.shared.observers.subscribe_to_commits(io.env);
     }

@@ -70,7 +70,7 @@ impl MultiRaft {
                 // Chunks are served from disk, so a replica that is still loading can serve them too.
                 serve_chunk(io.env, from, chunk);
             }
-            PeerMessage::Chunk { id, bytes } => self.handle_snapshot_chunk(io, from, id, bytes),
+            PeerMessage::Chunk { id, bytes } => self.handle_chunk(io, from, id, bytes),
             PeerMessage::Removed { group, replica } => self.handle_replica_removed(io, group, replica),
             PeerMessage::CheckMembership { group, replica }
                 if replica.node == from && self.replicas.excludes(group, replica) =>
@@ -78,7 +78,7 @@ impl MultiRaft {
                 io.env.send(from, &PeerMessage::Removed { group, replica });
             }
             PeerMessage::Waits { group, session, message } if session.node == from => {
-                self.waits().handle_message(io, group, session, message)
+                self.waits().handle(io, group, session, message)
             }
             PeerMessage::CancelWait { group, session, id } if session.node == from => {
                 self.waits().cancel(io, io.env.me(), group, WaitToken { session, id })

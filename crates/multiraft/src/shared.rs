@@ -16,7 +16,7 @@ use env::{Env, Io, ReplySink};
 use shard::workspace::read_set;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Settings that all replicas read, and the queues in which they leave their results.
+/// The components that all replicas use, and the queues in which they leave their results.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     /// No group begins a snapshot before this time, because the last snapshot ran out of disk space.

@@ -68,7 +68,7 @@ impl MultiRaft {
             let id = recovered.replica;
             let is_initialized = recovered.snapshot.is_some() || !id.is_local();
             if let Some(reason) = recovered.damaged.take() {
-                self.replace_damaged_replica(io, group, id, &reason);
+                self.mark_damaged(io, group, id, &reason);
                 continue;
             }
             if !is_initialized {
@@ -78,7 +78,7 @@ impl MultiRaft {
             }
             match recovered.snapshot.take() {
                 Some(record) if record.is_inherited() && !self.shared.children.has_parent(group) => {
-                    self.replace_damaged_replica(io, group, id, PARENT_LOST);
+                    self.mark_damaged(io, group, id, PARENT_LOST);
                 }
                 Some(record) => {
                     let source = match record.is_inherited() {
@@ -128,22 +128,17 @@ impl MultiRaft {
         let log_bytes =
             recovered.on_disk.bytes + recovered.entries.iter().map(|it| it.weight() as u64).sum::<u64>();
         let has_snapshot = !record.chunks.is_empty();
-        let raft = make_raft(
-            env,
-            id,
-            group,
-            raft::Recovered {
-                hard_state: recovered.hard_state,
-                membership: record.membership.clone(),
-                snapshot_index: record.index,
-                snapshot_term: record.term,
-                snapshot_manifest: if has_snapshot { record.to_bytes() } else { Bytes::new() },
-                on_disk: recovered.on_disk.terms,
-                entries: recovered.entries,
-                uncertain_tail: recovered.uncertain_tail.map(|tail| raft::UncertainTail { last: tail.last }),
-            },
-        );
-        let mut replica = Replica::new(group, raft, machine);
+        let log = raft::Recovered {
+            hard_state: recovered.hard_state,
+            membership: record.membership.clone(),
+            snapshot_index: record.index,
+            snapshot_term: record.term,
+            snapshot_manifest: if has_snapshot { record.to_bytes() } else { Bytes::new() },
+            on_disk: recovered.on_disk.terms,
+            entries: recovered.entries,
+            uncertain_tail: recovered.uncertain_tail.map(|tail| raft::UncertainTail { last: tail.last }),
+        };
+        let mut replica = Replica::new(group, make_raft(env, id, group, log), machine);
         if id.is_local() {
             replica.raft.set_vote_embargo(env.now() + env.silence_timeout());
         }
@@ -170,7 +165,7 @@ impl MultiRaft {
         match error {
             // An I/O error doesn't prove that the data is lost.
             ReadError::Failed(why) => io.env.fatal(format!("reading the log of {group} failed: {why}")),
-            error => self.replace_damaged_replica(io, group, id, &error.to_string()),
+            error => self.mark_damaged(io, group, id, &error.to_string()),
         }
         true
     }

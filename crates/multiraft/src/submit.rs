@@ -44,10 +44,8 @@ impl MultiRaft {
     /// Submits a write to a group: to the local replica if it leads, otherwise through the forwarding
     /// session.
     pub fn write(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
-        base::invariant!(
-            "operations without a request id are never forwarded",
-            !matches!(op, Op::Crdt(_) | Op::Txn(_))
-        );
+        let can_forward = !matches!(op, Op::Crdt(_) | Op::Txn(_));
+        base::invariant!("operations without a request id are never forwarded", can_forward);
         if self.evictor().reject_if_oversized(io, group, waiter, op)
             || self.upload_if_large(io, group, waiter, op, false)
         {

@@ -103,6 +103,9 @@ impl Values {
     }
 }
 
+/// The result of `open_file`.
+pub(crate) type OpenedFile = Result<Arc<dyn ValueFile>, ReadError>;
+
 /// Opens a snapshot for reading its values. Without a `snapshot`, opens a new spill file.
 pub(crate) fn open_file(env: &mut Env, purpose: DiskRead, snapshot: Option<(GroupId, SnapshotId)>) -> Token {
     let token = env.disk_token();
@@ -131,6 +134,7 @@ pub(crate) struct ColdValues<'a> {
 
 impl MultiRaft {
     /// The handle of the value cache.
+    #[inline]
     pub(crate) fn cold_values(&mut self) -> ColdValues<'_> {
         let Self { replicas, shared, view, .. } = self;
         ColdValues { replicas, shared, view }
@@ -143,19 +147,14 @@ impl MultiRaft {
     }
 
     /// Handles the result of `open_file`.
-    pub(crate) fn handle_opened(
-        &mut self,
-        io: &mut Io,
-        token: Token,
-        file: Result<Arc<dyn ValueFile>, ReadError>,
-    ) {
+    pub(crate) fn handle_opened(&mut self, io: &mut Io, token: Token, file: OpenedFile) {
         match io.env.disk_reads_mut().remove(&token) {
             Some(DiskRead::Spill(group)) => self.cold_values().handle_spill_file(io, group, file),
             Some(DiskRead::Load(group)) => {
                 self.step_snapshot_loader(io, group, |load, _| load.handle_opened(token, file.ok()))
             }
             Some(DiskRead::Adoption(group)) if let Some(it) = self.replica_mut(group) => {
-                it.snapshots.adopt(&mut it.machine, token, file.ok())
+                it.snapshots.adopt(&mut it.machine, token, file)
             }
             _ => {}
         }

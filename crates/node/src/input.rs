@@ -217,12 +217,10 @@ impl Node {
     fn handle_read_message(&mut self, from: NodeId, message: ReadMessage) {
         let (io, raft) = (&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         match message {
-            ReadMessage::GrantRequest(id, groups) => raft.handle_grant_request(
-                io,
-                from,
-                id,
-                &Vec::from_iter(groups.into_iter().map(|it| (it, None))),
-            ),
+            ReadMessage::GrantRequest(id, groups) => {
+                let groups = Vec::from_iter(groups.into_iter().map(|it| (it, None)));
+                raft.handle_grant_request(io, from, id, &groups)
+            }
             ReadMessage::AcknowledgingRequest(id, groups) => raft.handle_grant_request(io, from, id, &groups),
             ReadMessage::Grant(grant) => raft.followers().handle_grant(io, from, grant),
             ReadMessage::Accesses(group, accesses) => {

@@ -140,11 +140,8 @@ impl Coordinator {
         (pipeline.since, pipeline.user) = (since, user);
         if pipeline.has_optimistic() {
             let can_mix = self.can_mix(io.env, raft, &pipeline);
-            return self.commit_pieces(
-                io,
-                raft,
-                if can_mix { vec![pipeline] } else { pipeline.divide_by_kind() },
-            );
+            let pieces = if can_mix { vec![pipeline] } else { pipeline.divide_by_kind() };
+            return self.commit_pieces(io, raft, pieces);
         }
         let may_batch = pipeline.only_shard().is_none() && !pipeline.is_read_only();
         let client = pipeline.first_ticket().map(|ticket| ticket.client());
@@ -177,12 +174,8 @@ impl Coordinator {
 
     fn commit_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, pieces: Vec<Pipeline>) {
         let since = pieces[0].since;
-        self.commit_next(
-            io,
-            raft,
-            pieces.into_iter().map(|it| BatchedTxn::of_pipeline(it, since)).collect(),
-            since,
-        );
+        let txns = pieces.into_iter().map(|it| BatchedTxn::of_pipeline(it, since)).collect();
+        self.commit_next(io, raft, txns, since);
     }
 
     /// The quorums that a transaction on `groups` needs. Returns `None` if the transaction, which has `bytes`

@@ -292,11 +292,8 @@ impl Coordinator {
                 (task.verdict, self.jobs.is_awake) = (None, true);
             } else if sent.is_none_or(|at| now.since(at) >= RESEND_INTERVAL) {
                 *sent = Some(now);
-                propose(
-                    io,
-                    raft,
-                    JobChange::Verdict { job: id.0, epoch: task.epoch, verdict: verdict.clone() },
-                );
+                let change = JobChange::Verdict { job: id.0, epoch: task.epoch, verdict: verdict.clone() };
+                propose(io, raft, change);
             }
         }
     }

@@ -269,13 +269,8 @@ impl Coordinator {
             }
             // The failure may be due to a stale key, so the reads are validated first.
             Halt::Failed(error) => {
-                return self.commit_occ(
-                    io,
-                    raft,
-                    id,
-                    Vec::new(),
-                    Remainder::Failed(RequestError::from_resp(error)),
-                );
+                let remainder = Remainder::Failed(RequestError::from_resp(error));
+                return self.commit_occ(io, raft, id, Vec::new(), remainder);
             }
         };
         if let Some(txn) = self.occ.txns.get_mut(&id) {

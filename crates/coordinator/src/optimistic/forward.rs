@@ -159,12 +159,8 @@ impl Coordinator {
             RunOutcome::UnknownSource if forward.has_sources => self.finish_forward(io, key, None),
             RunOutcome::UnknownSource => {
                 if let Some(forward) = self.occ.forwards.all.remove(&key) {
-                    self.send_run(
-                        io.env,
-                        raft,
-                        reply.group,
-                        Forward { has_sources: true, is_settling: false, ..forward },
-                    );
+                    let forward = Forward { has_sources: true, is_settling: false, ..forward };
+                    self.send_run(io.env, raft, reply.group, forward);
                 }
             }
             RunOutcome::Unknown => self.settle(io, raft, key),

@@ -97,10 +97,8 @@ impl Frontend<'_> {
         }
         let me = self.env.me();
         // SAFE needs no check if the node is cut off or already draining, since no majority relies on it.
-        let is_checked = has("safe")
-            && !has("force")
-            && self.raft.service().outage().is_none()
-            && !self.raft.service().is_draining();
+        let service = self.raft.service();
+        let is_checked = has("safe") && !has("force") && service.outage().is_none() && !service.is_draining();
         if let Some(catalog) = self.raft.catalog().filter(|catalog| is_checked && catalog.host_count() > 1) {
             let is_up = |node: NodeId| {
                 self.raft.service().serves_clients(self.env, node)

@@ -98,11 +98,8 @@ impl<'a> ClientFilter<'a> {
                         if is_kill { "client-id should be greater than 0" } else { "Invalid client ID" };
                     let ids: Vec<u64> =
                         values.iter().map(|id| at_least(id, 1, error)).collect::<Result<_, _>>()?;
-                    Condition::Ids(
-                        ids.into_iter()
-                            .filter_map(|id| local_id(inspector.env, inspector.raft, id))
-                            .collect(),
-                    )
+                    let local = ids.into_iter().filter_map(|id| local_id(inspector.env, inspector.raft, id));
+                    Condition::Ids(local.collect())
                 }
                 b"skipme" if is_wanted && (is(value, "yes") || is(value, "no")) => {
                     filter.skips_caller = is(value, "yes");

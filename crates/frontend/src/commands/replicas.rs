@@ -57,11 +57,8 @@ impl Placer<'_> {
     pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (group, node) = (parse_group(self.raft, args[2])?, parse_node_id(args[3])?);
         let is_member = self.raft.catalog().is_some_and(|catalog| catalog.active_member(node).is_some());
-        if is_member
-            && node != self.env.me()
-            && self.raft.service().outage().is_none()
-            && !self.env.is_in_contact(node)
-        {
+        let is_absent = is_member && node != self.env.me() && !self.env.is_in_contact(node);
+        if is_absent && self.raft.service().outage().is_none() {
             return Err(format!("ERR node {node} is down, so it can't lead").into());
         }
         self.changer().propose(connection, args, &CatalogCommand::PreferLeader { group, node });

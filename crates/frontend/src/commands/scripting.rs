@@ -32,13 +32,9 @@ impl ScriptLoader<'_> {
                 Ok(())
             }
             ("exists", names) => {
-                let known: Vec<bool> = names
-                    .iter()
-                    .map(|name| {
-                        Sha::parse(name)
-                            .is_some_and(|sha| self.coordinator.script_source(self.raft, sha).is_some())
-                    })
-                    .collect();
+                let mut is_known = |sha| self.coordinator.script_source(self.raft, sha).is_some();
+                let known =
+                    Vec::from_iter(names.iter().map(|name| Sha::parse(name).is_some_and(&mut is_known)));
                 self.reply(connection).with(|reply| {
                     reply.array(known.len());
                     known.iter().for_each(|known| reply.integer(i64::from(*known)));

@@ -88,13 +88,9 @@ impl Admitter<'_> {
         input: &[u8],
         needed: usize,
     ) -> bool {
-        let Err(error) = self.connections.check_request_size(
-            self.env,
-            self.raft,
-            connection,
-            input.len() + needed,
-            reader.len(),
-        ) else {
+        let (bytes, args) = (input.len() + needed, reader.len());
+        let Err(error) = self.connections.check_request_size(self.env, self.raft, connection, bytes, args)
+        else {
             return false;
         };
         self.discard_request(connection, reader, input, error)

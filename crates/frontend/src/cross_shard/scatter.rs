@@ -378,14 +378,8 @@ impl Scatterer<'_> {
             shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
             let owner = CommitOwner::Scatter { id, is_costly: spec.id == id::KEYS };
             let io = &mut Io::new(self.env, self.connections);
-            return self.coordinator.commit_two_phase(
-                io,
-                self.raft,
-                owner,
-                since,
-                CommitCondition::Always,
-                parts,
-            );
+            let condition = CommitCondition::Always;
+            return self.coordinator.commit_two_phase(io, self.raft, owner, since, condition, parts);
         }
         for group in groups {
             for database in &databases {

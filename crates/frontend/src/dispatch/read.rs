@@ -34,12 +34,8 @@ impl ShardReader<'_> {
         let mut yields = false;
         if !ordered
             && (client.can_hold_reply() || self.raft.replicas().is_leased(self.env, group))
-            && let Some(read) = self.raft.begin_local_read(
-                &mut Io::new(self.env, self.connections),
-                group,
-                invocation,
-                &mut yields,
-            )
+            && let io = &mut Io::new(self.env, self.connections)
+            && let Some(read) = self.raft.begin_local_read(io, group, invocation, &mut yields)
         {
             self.trace_read(connection, group, Kind::Read, 0);
             self.reply_to_local_read(connection, &invocation.args, &[read], |raft, env, out| {
@@ -132,9 +128,8 @@ impl ShardReader<'_> {
             && self.raft.followers().permits_stale_read(self.env, &grant, read)
         {
             self.trace_read(connection, group, Kind::Stale, grant.age_ms());
-            self.connections.reply_now(connection, |out| {
-                self.raft.followers().run_stale_read(self.env, &grant, read, out)
-            });
+            self.connections
+                .reply_now(connection, |out| self.raft.followers().run_stale(self.env, &grant, read, out));
             return true;
         }
         if !self.raft.followers().should_await_grant(self.env, group, read) {

@@ -149,12 +149,10 @@ impl Planner<'_> {
                 resp::number::parse_integer(args[2]).map(Use::Slot).into_iter().for_each(record)
             }
             id::CLUSTER_SLOT_STATS => record(Use::Prefix(Vec::new())),
-            id::FT_INFO => index_prefixes(self.raft, database, args[1])
-                .into_iter()
-                .flatten()
-                .cloned()
-                .map(Use::Prefix)
-                .for_each(record),
+            id::FT_INFO => {
+                let prefixes = index_prefixes(self.raft, database, args[1]).unwrap_or_default();
+                prefixes.iter().cloned().map(Use::Prefix).for_each(record)
+            }
             id::MIGRATE if let Ok(migrate) = Migrate::parse(args) => {
                 let kind = if migrate.copies { Use::Copied } else { Use::Moved };
                 args[migrate.keys].iter().for_each(|key| record(kind(key.to_vec())));
@@ -191,10 +189,8 @@ impl Planner<'_> {
         let index_of = |arg| {
             database_index(arg).ok().or_else(|| {
                 let index = database_index_of(self.raft, arg)?;
-                let moved = earlier
-                    .mapping
-                    .iter()
-                    .find(|(_, (id, _))| id.is_some() && *id == self.raft.database(index));
+                let current = self.raft.database(index);
+                let moved = earlier.mapping.iter().find(|(_, (id, _))| id.is_some() && *id == current);
                 Some(moved.map_or(index, |(index, _)| *index))
             })
         };

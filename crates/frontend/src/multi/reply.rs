@@ -283,12 +283,8 @@ impl Frontend<'_> {
             }
             ReplyPart::Node(spec, owned) => {
                 let args = args_of(&owned);
-                if let Some(error) = self
-                    .state
-                    .swaps
-                    .swap_order_error(self.connections, self.raft, connection)
-                    .filter(|_| may_read_mapping(spec, &args))
-                {
+                let error = self.state.swaps.swap_order_error(self.connections, self.raft, connection);
+                if let Some(error) = error.filter(|_| may_read_mapping(spec, &args)) {
                     return self.connections.add_part(parts, spec, error.as_bytes());
                 }
                 let from = self.connections.begin_part(parts, spec);

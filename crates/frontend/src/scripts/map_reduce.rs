@@ -61,11 +61,8 @@ impl Frontend<'_> {
         let ticket = self.connections.suspend_for_reply(connection);
         let arguments = arguments.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let io = &mut Io::new(self.env, self.connections);
-        self.coordinator.start_map_reduce(
-            io,
-            self.raft,
-            MapReduceCall { ticket, protocol, database, library, function, merge, arguments },
-        );
+        let call = MapReduceCall { ticket, protocol, database, library, function, merge, arguments };
+        self.coordinator.start_map_reduce(io, self.raft, call);
         Ok(())
     }
 }

@@ -136,10 +136,8 @@ impl Frontend<'_> {
     ) -> CommandResult {
         let database = searchable_database(self.raft, index, spec, args)?;
         let is_permitted = |id| {
-            self.raft
-                .indexes()
-                .definition(id)
-                .is_some_and(|it| may_use_index(self.connections, connection, spec, args, &it.schema))
+            let definition = self.raft.indexes().definition(id);
+            definition.is_some_and(|it| may_use_index(self.connections, connection, spec, args, &it.schema))
         };
         let all = index_table(self.raft)?.all();
         let listed = all.filter(|(of, _, record)| *of == database && is_permitted(record.id));

@@ -131,13 +131,10 @@ impl Frontend<'_> {
         let (ticket, Prepared { spec, index, token, args, definition, .. }) =
             (search.ticket, &search.prepared);
         let reply = match action {
-            Action::Reply(output) => self.state.searches.cursors.open(
-                self.env,
-                self.raft,
-                &search.prepared,
-                search.protocol,
-                output,
-            ),
+            Action::Reply(output) => {
+                let cursors = &mut self.state.searches.cursors;
+                cursors.open(self.env, self.raft, &search.prepared, search.protocol, output)
+            }
             Action::DropIndex => {
                 return self.changer().drop_after_deletion(ticket, IndexChange::Drop(definition.id), None);
             }

@@ -142,10 +142,8 @@ impl Invalidator<'_> {
             return;
         };
         let index = client.database();
-        let observed = spec
-            .keys(args)
-            .iter()
-            .all(|key| self.tracking.observes_changes(self.raft, self.raft.group_at(index, key)));
+        let observes = |key| self.tracking.observes_changes(self.raft, self.raft.group_at(index, key));
+        let observed = spec.keys(args).iter().all(|key| observes(key));
         if tracked {
             self.connections.track_reply(connection);
             if !observed {

@@ -108,12 +108,8 @@ impl Timers {
             let actual = ReplicaTimer::of(replica, env);
             let in_time =
                 timer.protocols <= actual.protocols.max(now) && timer.expiry <= actual.expiry.max(now);
-            base::invariant!(
-                "a replica's timer is never late",
-                in_time,
-                "{}: {timer:?}, {actual:?}",
-                replica.group
-            );
+            let group = replica.group;
+            base::invariant!("a replica's timer is never late", in_time, "{group}: {timer:?}, {actual:?}");
         }
     }
 
@@ -168,5 +164,20 @@ impl Deadlines {
 
     fn due(&self, now: Time) -> impl Iterator<Item = GroupId> {
         self.in_order.iter().take_while(move |(at, _)| *at <= now).map(|(_, group)| *group)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paused_expiry_sets_no_deadline() {
+        let (mut timers, env) = (Timers::default(), crate::tests::TestNode::new().env);
+        timers.protocols.set(GroupId(1), Time::from_millis(9));
+        timers.expiries.set(GroupId(2), Time::from_millis(5));
+        assert_eq!(timers.deadline(&env), Time::from_millis(5));
+        timers.set_expiry_paused(true);
+        assert_eq!(timers.deadline(&env), Time::from_millis(9));
     }
 }

@@ -19,6 +19,7 @@ use search::{Definition, Fork};
 use shard::op::Op;
 use shard::{StateMachine, lock_set};
 use std::collections::{BTreeMap, VecDeque};
+use twophase::Part as TxnPart;
 
 /// The results of the parts of a cut.
 #[derive(Debug, Default)]
@@ -114,13 +115,8 @@ impl Cuts {
 impl Followers<'_> {
     /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether the
     /// read has begun. The result comes from `poll_cut`.
-    pub fn read_cut(
-        &mut self,
-        env: &mut Env,
-        waiter: Waiter,
-        parts: &BTreeMap<GroupId, twophase::Part>,
-    ) -> bool {
-        let is_plain = |part: &twophase::Part| {
+    pub fn read_cut(&mut self, env: &mut Env, waiter: Waiter, parts: &BTreeMap<GroupId, TxnPart>) -> bool {
+        let is_plain = |part: &TxnPart| {
             lock_set::decode(&part.operations).is_some_and(|(_, it)| {
                 it.watched.is_empty()
                     && it.listings.is_empty()

@@ -216,7 +216,7 @@ impl Follower<'_> {
         for (ticket, range) in reads {
             let (query, grant) =
                 (&queries[range], grant.as_ref().filter(|_| !forwarded.contains(&ticket.client())));
-            if !grant.is_some_and(|grant| self.execute_granted(cx, ticket, query, grant)) {
+            if !grant.is_some_and(|grant| self.execute(cx, ticket, query, grant)) {
                 forwarded.extend(keeps_order.then_some(ticket.client()));
                 forward(cx, self.group, ticket, query);
             }
@@ -230,13 +230,7 @@ impl Follower<'_> {
 
     /// Executes a read under `grant`, and returns true. Returns false if the read must be forwarded.
     #[inline]
-    fn execute_granted(
-        &mut self,
-        cx: &mut Context,
-        ticket: ReplyTicket,
-        query: &[u8],
-        grant: &Granted,
-    ) -> bool {
+    fn execute(&mut self, cx: &mut Context, ticket: ReplyTicket, query: &[u8], grant: &Granted) -> bool {
         let (Granted { request, point, arrived_at }, waiter) = (grant, Waiter::Client(ticket));
         let Ok(ref op @ Op::Command(ref read)) = decode_op(&mut &query[..]) else { return false };
         // Limit the replies in one flush. The other reads are forwarded, and the link from the leader paces

@@ -86,13 +86,7 @@ impl Followers<'_> {
 
     /// Executes a read that `permits_stale_read` has just accepted, and appends the reply to `out`.
     #[inline]
-    pub fn run_stale_read(
-        &mut self,
-        env: &mut Env,
-        grant: &StaleGrant,
-        read: &Invocation<'_>,
-        out: &mut Vec<u8>,
-    ) {
+    pub fn run_stale(&mut self, env: &mut Env, grant: &StaleGrant, read: &Invocation<'_>, out: &mut Vec<u8>) {
         base::mark!("stale_read");
         let replica = self.replicas.get_mut(grant.group).expect("it has permitted the read");
         env.counters_mut().stale_reads += 1;
@@ -112,9 +106,8 @@ impl Followers<'_> {
     ) -> Option<Fork> {
         let [(group, request)] = ForkRequest::all(self.view, index, epoch)[..] else { return None };
         let replica = self.replicas.wake(self.shared, group).filter(|_| group == grant.group)?;
-        request
-            .execute(&mut replica.machine, grant.point.time)
-            .inspect(|_| env.counters_mut().stale_reads += 1)
+        let fork = request.execute(&mut replica.machine, grant.point.time);
+        fork.inspect(|_| env.counters_mut().stale_reads += 1)
     }
 
     /// Opens an empty batch at each follower whose grant is due for renewal.

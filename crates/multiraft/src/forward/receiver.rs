@@ -201,7 +201,7 @@ impl Replica {
         // The writes below the watermark may have got UNKNOWN, and a client reads to learn their outcome.
         let is_independent = *is_independent || base::bug!(env.config().bugs.reads_pass_own_writes);
         let through = if is_independent { request.watermark.saturating_sub(1) } else { u64::MAX };
-        self.sessions.has_pending_writes(&self.machine, env, request.session, through)
+        self.sessions.has_pending_write(&self.machine, env, request.session, through)
             || self.locks().blocks_query(query, false)
             || (self.must_apply_first() || self.clock.is_past_time_bound(&self.machine, env))
                 && self.locks().blocks_query(query, true)
@@ -365,13 +365,7 @@ impl Sessions {
     /// Whether this session's clients may have writes in flight here, up to sequence `through`. Always true
     /// for this node's own session: local clients write without forwarding when they can, and those writes
     /// carry no session.
-    fn has_pending_writes(
-        &self,
-        machine: &StateMachine,
-        env: &Env,
-        session: SessionId,
-        through: u64,
-    ) -> bool {
+    fn has_pending_write(&self, machine: &StateMachine, env: &Env, session: SessionId, through: u64) -> bool {
         let state = self.0.get(&session.node);
         session == env.session()
             || state.is_some_and(|state| state.last.min(through) > machine.last_sequence(session))

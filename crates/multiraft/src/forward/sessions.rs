@@ -117,7 +117,7 @@ impl MultiRaft {
                 }
                 let no_quorum =
                     self.leaders().lacks_majority(io.env, group).then_some(RequestError::NoQuorum(group));
-                let refusal = self.replicas.only_copy_error(&self.view, io.env, group).or(no_quorum);
+                let refusal = self.replicas.damage_error(&self.view, io.env, group).or(no_quorum);
                 self.forwarders[index].expire(&mut self.shared.context(io), refusal.as_ref());
                 self.dirty_forwarders.insert(group);
             }

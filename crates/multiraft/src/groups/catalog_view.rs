@@ -104,12 +104,10 @@ impl MultiRaft {
         }
         self.replicas_min = durability.replicas_min;
         env.fsync_mut().set_every_second(durability.every_second);
-        for replica in self.replicas.iter_mut() {
-            if let Some(keyspace) = replica.machine.keyspace_mut() {
-                keyspace.listen(event_classes);
-                keyspace.set_encodings(encodings);
-                keyspace.set_lfu(memory.lfu);
-            }
+        for keyspace in self.replicas.iter_mut().filter_map(|it| it.machine.keyspace_mut()) {
+            keyspace.listen(event_classes);
+            keyspace.set_encodings(encodings);
+            keyspace.set_lfu(memory.lfu);
         }
         let (addresses, departed) =
             (std::mem::take(&mut self.view.addresses), std::mem::take(&mut self.view.departed));

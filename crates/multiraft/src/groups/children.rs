@@ -104,9 +104,8 @@ impl MultiRaft {
     #[inline]
     pub(crate) fn adopt_halves(&mut self, io: &mut Io) {
         if !self.shared.children.detached.is_empty() {
-            std::mem::take(&mut self.shared.children.detached)
-                .into_iter()
-                .for_each(|half| self.adopt(io, half));
+            let halves = std::mem::take(&mut self.shared.children.detached);
+            halves.into_iter().for_each(|half| self.adopt(io, half));
         }
     }
 
@@ -174,7 +173,7 @@ impl MultiRaft {
             match &self.replicas[child] {
                 ReplicaState::Loading(loading) if is_orphan => {
                     let LoadingReplica { id, .. } = **loading;
-                    self.replace_damaged_replica(io, child, id, PARENT_LOST);
+                    self.mark_damaged(io, child, id, PARENT_LOST);
                 }
                 ReplicaState::Loading(_) => continue,
                 ReplicaState::Active(replica) if replica.snapshot().is_inherited() => continue,

@@ -42,13 +42,7 @@ impl MultiRaft {
     /// Takes a damaged replica out of service, and keeps its data. For a replicated group, the catalog is
     /// asked to replace the replica. If the group has no other replica, the catalog refuses and an operator
     /// must decide.
-    pub(crate) fn replace_damaged_replica(
-        &mut self,
-        io: &mut Io,
-        group: GroupId,
-        id: ReplicaId,
-        reason: &str,
-    ) {
+    pub(crate) fn mark_damaged(&mut self, io: &mut Io, group: GroupId, id: ReplicaId, reason: &str) {
         if group.is_meta() && self.view.addresses.iter().all(|peer| peer.node == io.env.me()) {
             // Without a catalog, the node couldn't even serve its status.
             io.env.fatal(format!(
@@ -108,12 +102,10 @@ impl MultiRaft {
     /// Continues the automatic replacement of the local group, once the disk has set its files aside.
     pub(crate) fn handle_local_group_set_aside(&mut self, env: &mut Env, path: Result<String, String>) {
         self.set_aside = SetAside { is_running: false, retry_at: env.now() + SET_ASIDE_RETRY };
+        let text = "this node's available databases stay out of service until their files can be set aside";
         match path {
             Ok(path) => self.give_up_local_group(env, &path),
-            Err(why) => env.log(
-                Level::Error,
-                format!("this node's available databases stay out of service until their files can be set aside: {why}"),
-            ),
+            Err(why) => env.log(Level::Error, format!("{text}: {why}")),
         }
     }
 
@@ -169,12 +161,7 @@ impl Replicas {
     }
 
     /// The error for the requests to a group whose only copy is damaged. No leader will ever serve them.
-    pub(crate) fn only_copy_error(
-        &self,
-        view: &CatalogView,
-        env: &Env,
-        group: GroupId,
-    ) -> Option<RequestError> {
+    pub(crate) fn damage_error(&self, view: &CatalogView, env: &Env, group: GroupId) -> Option<RequestError> {
         let text = if self.damaged_replica(group)?.is_local() {
             (self.local_remedy(view, env)? == LocalRemedy::AwaitOperator)
                 .then(|| LOCAL_GROUP_DAMAGED.to_string())

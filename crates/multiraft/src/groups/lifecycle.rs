@@ -113,9 +113,7 @@ impl MultiRaft {
             let replica = ReplicaId { node: io.env.me(), generation };
             let here = self.replicas.states().get(group.0 as usize).is_some_and(|state| !state.is_lost());
             let wanted = self.catalog().is_none_or(|catalog| {
-                catalog
-                    .placement_of(group)
-                    .is_some_and(|placement| placement.all().any(|other| other == replica))
+                catalog.placement_of(group).is_some_and(|placement| placement.all().any(|it| it == replica))
             });
             if !here && wanted && !self.identity.is_quarantined(group) {
                 base::mark!("lost_replica_requested");

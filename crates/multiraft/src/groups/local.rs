@@ -99,18 +99,15 @@ impl Replicas {
             record.homes().filter_map(|home| Some((home, &catalog.active_member(home)?.addresses.client)));
         let (homes, addresses): (Vec<_>, Vec<_>) =
             members.map(|(home, at)| (home.to_string(), at.as_str())).unzip();
-        Cow::Owned(match homes.len() {
-            1.. => format!(
-                "ERR database {} ('{name}') is local: it lives on node {} only, which clients reach at {}. \
-                 DATABASE CREATE {name} MODE local gives this node an empty one",
-                index.0,
-                homes.join(" and "),
-                addresses.join(" and ")
+        let (number, addresses) = (index.0, addresses.join(" and "));
+        Cow::Owned(match homes.join(" and ") {
+            homes if !homes.is_empty() => format!(
+                "ERR database {number} ('{name}') is local: it lives on node {homes} only, which clients reach at \
+                 {addresses}. DATABASE CREATE {name} MODE local gives this node an empty one"
             ),
-            0 => format!(
-                "ERR database {} ('{name}') was local to node {first}, which is no longer a member: its data is gone. \
-                 DATABASE DROP {name} frees its number",
-                index.0
+            _ => format!(
+                "ERR database {number} ('{name}') was local to node {first}, which is no longer a member: its data is \
+                 gone. DATABASE DROP {name} frees its number"
             ),
         })
     }

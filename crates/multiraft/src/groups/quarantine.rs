@@ -50,16 +50,11 @@ impl MultiRaft {
         }
     }
 
-    /// Gives up the replica whose files are in `path`, and returns its id for the catalog to replace. A
+    /// Gives up the replica whose files are in `dir`, and returns its id for the catalog to replace. A
     /// replica that is in service goes on voting until its group has removed it.
-    pub fn give_up_replica(
-        &mut self,
-        env: &mut Env,
-        group: GroupId,
-        path: &str,
-    ) -> Result<ReplicaId, String> {
+    pub fn give_up_replica(&mut self, env: &mut Env, group: GroupId, dir: &str) -> Result<ReplicaId, String> {
         let replica = self.check_rebuild(env, group)?;
-        let text = format!("this node's replica of {group} is rebuilt on request; its files are in {path}");
+        let text = format!("this node's replica of {group} is rebuilt on request; its files are in {dir}");
         env.log(Level::Warn, text);
         if self.identity.set_quarantined(group, false) {
             self.destroy_replica(env, group, replica);

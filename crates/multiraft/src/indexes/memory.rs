@@ -44,18 +44,13 @@ impl Rationing {
     }
 
     /// Records whether the node lacks memory for its indexes, and returns whether the decision has changed.
-    /// `oldest_behind` finds the id of the oldest index that lacks entries on any replica.
+    /// `oldest` finds the id of the oldest index that lacks entries on any replica.
     #[inline]
-    pub(super) fn update(
-        &mut self,
-        now: Time,
-        is_full: bool,
-        oldest_behind: impl FnOnce() -> Option<u64>,
-    ) -> bool {
+    pub(super) fn update(&mut self, now: Time, is_full: bool, oldest: impl FnOnce() -> Option<u64>) -> bool {
         let paused_since = is_full.then(|| self.paused_since.unwrap_or(now));
         let turn = match paused_since.is_some_and(|since| now.since(since) >= SHORTAGE_GRACE) {
-            true => oldest_behind(),
-            false => self.turn.and_then(|turn| Some(oldest_behind()?.max(turn))),
+            true => oldest(),
+            false => self.turn.and_then(|turn| Some(oldest()?.max(turn))),
         };
         std::mem::replace(self, Self { paused_since, turn }) != *self
     }

@@ -160,9 +160,8 @@ impl Evictor<'_> {
             quota.groups.iter().filter_map(|it| self.replicas.get(*it)).filter(|it| it.may_evict(io.env));
         let is_spared = |it: &Replica| quota.floors.spares(it.group, memory.kept_bytes(quota.limit, it));
         let has_keys = |it: &Replica| {
-            it.machine
-                .keyspace()
-                .is_some_and(|keys| evictable_keys(keys, among) > it.proposals.removing_count())
+            let count = it.machine.keyspace().map_or(0, |keys| evictable_keys(keys, among));
+            count > it.proposals.removing_count()
         };
         // Floors hold only while another shard can evict: no write is refused for the sake of a floor.
         let spares = led.clone().any(is_spared)

@@ -7,8 +7,8 @@
 use super::Memory;
 use super::budgets::Limit;
 use base::{GroupId, Slot};
-use catalog::view::CatalogView;
 use env::wire::usage::{DataUsage, MemoryReport};
+use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// A shard's floor is `1 / FLOOR_SHARE` of the memory that falls to its slots.
@@ -35,18 +35,12 @@ impl Floors {
 
 impl Memory {
     /// The floors on the node that has sent `report`, under a `limit` of `bytes`.
-    pub(super) fn floors(
-        &self,
-        view: &CatalogView,
-        report: &MemoryReport,
-        limit: Limit,
-        bytes: u64,
-    ) -> Floors {
+    pub(super) fn floors(&self, slots: &SlotMap, report: &MemoryReport, limit: Limit, bytes: u64) -> Floors {
         // The order in which databases give way takes precedence.
         if self.victims_of(limit).len() != 1 {
             return Floors::default();
         }
-        let held = view.slots.ranges().filter(|(_, group)| report.replicas.contains_key(group));
+        let held = slots.ranges().filter(|(_, group)| report.replicas.contains_key(group));
         let slots = Vec::from_iter(held.map(|(slots, group)| (group, u64::from(slots.count()))));
         let total: u64 = slots.iter().map(|(_, count)| count).sum();
         let floors = slots.into_iter().map(|(group, count)| (group, bytes / total * count / FLOOR_SHARE));

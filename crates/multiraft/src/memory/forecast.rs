@@ -60,13 +60,12 @@ impl MemoryView<'_> {
             let percent = self.memory.usable_percent(env, catalog, *node, additions);
             capacity.memory_bytes -= capacity.memory_bytes / 100 * (100 - percent);
         }
-        self.shortage_of_additions(catalog, (sizes, nodes), additions).or_else(|| {
+        self.shortage_of(catalog, (sizes, nodes), additions).or_else(|| {
             additions.iter().find_map(|addition| {
                 let (index, record) = catalog.databases().get_key_value(&addition.database?)?;
                 let bytes = Some(record.options.maxmemory).filter(|bytes| *bytes > 0)?;
                 let measures = self.measure(env, catalog, Limit::Database(record.id), Some(bytes));
-                let shortage =
-                    self.shortage_of_additions(catalog, measures, std::slice::from_ref(addition))?;
+                let shortage = self.shortage_of(catalog, measures, std::slice::from_ref(addition))?;
                 Some(format!("in database {}, {shortage}", index.0))
             })
         })
@@ -106,12 +105,7 @@ impl MemoryView<'_> {
         Some(additions.iter().map(limits).collect())
     }
 
-    fn shortage_of_additions(
-        &self,
-        catalog: &Catalog,
-        measures: Measures,
-        additions: &[Addition],
-    ) -> Option<String> {
+    fn shortage_of(&self, catalog: &Catalog, measures: Measures, additions: &[Addition]) -> Option<String> {
         let [before, after] = self.forecasts(catalog, measures, additions);
         after.shortage(&before)
     }
@@ -200,7 +194,6 @@ impl Memory {
 }
 
 fn maxmemory(catalog: &Catalog) -> u64 {
-    Some(catalog::settings::memory::from_catalog(catalog).bytes)
-        .filter(|bytes| *bytes > 0)
-        .unwrap_or(u64::MAX)
+    let bytes = catalog::settings::memory::from_catalog(catalog).bytes;
+    if bytes > 0 { bytes } else { u64::MAX }
 }

@@ -133,12 +133,7 @@ impl Turns {
     /// Ends a shard's reservation once the shard has applied the reserving entries. Only the `prepared_bytes`
     /// of its prepared transactions' replies stay reserved.
     #[inline]
-    pub(crate) fn record_applied(
-        &mut self,
-        group: GroupId,
-        applied: Index,
-        prepared_bytes: impl Fn() -> usize,
-    ) {
+    pub(crate) fn release(&mut self, group: GroupId, applied: Index, prepared_bytes: impl Fn() -> usize) {
         self.reservations.retain_mut(|it| {
             if it.group != group || it.index > applied {
                 return true;
@@ -168,18 +163,13 @@ impl Memory {
             && env.supports(Feature::Grants)
     }
 
-    /// Divides this leader's part of the `least` allowance of any replica. Returns the small part, which all
-    /// groups share evenly, and the large part, which is the most that one operation can get.
-    pub(super) fn divide_room(
-        &self,
-        env: &Env,
-        least: Allowance,
-        has_deltas: bool,
-    ) -> (Allowance, Allowance) {
+    /// Divides this leader's part of `room`, the least allowance of any replica. Returns the small part,
+    /// which all groups share evenly, and the large part, which is the most that one operation can get.
+    pub(super) fn divide_room(&self, env: &Env, room: Allowance, has_deltas: bool) -> (Allowance, Allowance) {
         let groups = self.turns.groups.max(1);
         let leaders =
             if has_deltas { env.available_growth_parts() } else { groups.min(env.peers().len() + 1) };
-        let all = Allowance { growth_bytes: least.growth_bytes / leaders, ..least };
+        let all = Allowance { growth_bytes: room.growth_bytes / leaders, ..room };
         let small = all.zip(all, |bytes, _| if groups == 1 { 0 } else { bytes / SMALL_PART });
         (small, all.zip(small, usize::saturating_sub))
     }

@@ -144,7 +144,7 @@ impl MemoryView<'_> {
         for limit in self.memory.all_limits() {
             for (node, report) in reports.clone() {
                 let Some(bytes) = self.limit_of(me, node, limit, report) else { continue };
-                let mut floors = self.memory.floors(self.view, report, limit, bytes);
+                let mut floors = self.memory.floors(&self.view.slots, report, limit, bytes);
                 let (groups, others) = self.divide_groups(me, (node, report), limit, &leaders, &mut floors);
                 let sent = |group| part_of(self.memory.reports.of(me)?.replicas.get(group)?, limit);
                 let reported = groups.iter().filter_map(sent).map(|part| part.bytes).sum();

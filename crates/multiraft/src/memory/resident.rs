@@ -154,7 +154,7 @@ impl MultiRaft {
             (resident.compaction, resident.pass_since) = (Some(Default::default()), env.now());
         }
         if let Some((first, cursor)) = resident.compaction {
-            let next = self.replicas.compact_from(first, cursor);
+            let next = self.replicas.compact(first, cursor);
             let resident = &mut self.shared.memory.resident;
             let pause = PAUSE_MIN.max(env.now().since(resident.pass_since) * PAUSE_PER_PASS);
             (resident.compaction, resident.next_pass) = (next, env.now() + pause);
@@ -165,11 +165,7 @@ impl MultiRaft {
 
 impl Replicas {
     /// Compacts a part of the replicas' data. Returns where to go on, or `None` if the pass is complete.
-    fn compact_from(
-        &mut self,
-        first: usize,
-        mut cursor: CompactionCursor,
-    ) -> Option<(usize, CompactionCursor)> {
+    fn compact(&mut self, first: usize, mut cursor: CompactionCursor) -> Option<(usize, CompactionCursor)> {
         let mut budget_bytes = STEP_BYTES;
         for group in self.groups().skip(first) {
             if self.get_mut(group).is_some_and(|it| !it.machine.compact(&mut cursor, &mut budget_bytes)) {

@@ -84,10 +84,9 @@ impl MultiRaft {
         let (members, departed): (Vec<_>, Vec<_>) = catalog.nodes().iter().partition(|(node, _)| {
             !catalog.is_removed(**node) || is_needed(**node) || self.removals.readmitted.contains_key(node)
         });
-        let mut addresses: Vec<PeerAddress> = members
-            .into_iter()
-            .map(|(node, member)| PeerAddress { node: *node, address: member.addresses.peer.clone() })
-            .collect();
+        let address = |node, of: &Addresses| PeerAddress { node, address: of.peer.clone() };
+        let mut addresses =
+            Vec::from_iter(members.into_iter().map(|(node, it)| address(*node, &it.addresses)));
         let departed: Vec<NodeId> = departed.into_iter().map(|(node, _)| *node).collect();
         let has_available = catalog.databases().values().any(|record| record.mode == Mode::Available);
         let gossip_members = addresses.iter().map(|address| address.node).filter(|_| has_available).collect();

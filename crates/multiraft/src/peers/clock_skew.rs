@@ -102,12 +102,8 @@ impl Clocks<'_> {
             self.timers.update_all(self.replicas, env);
             self.heartbeats.request(env);
             if skewed {
-                let text = format!(
-                    "this node's clock is {} ms {} {reference}: it transfers its leaderships and expires no keys \
-                     until the clock is right",
-                    median.abs(),
-                    if median > 0 { "behind" } else { "ahead of" }
-                );
+                let effect = "it transfers its leaderships and expires no keys until the clock is right";
+                let text = format!("{} {reference}: {effect}", describe_offset(median));
                 env.log(Level::Error, text);
             }
         }
@@ -144,14 +140,8 @@ impl Clocks<'_> {
             self.timers.update_all(self.replicas, env);
         }
         if differ && !before.differ {
-            env.log(
-                Level::Error,
-                format!(
-                    "this node's clock is {} ms {} that of the only other node, and it is unknown which is wrong: synchronize them. Until then no key expires in available databases, and changes stamped more than an hour ahead are deferred",
-                    other.abs(),
-                    if other > 0 { "behind" } else { "ahead of" }
-                ),
-            );
+            let text = "that of the only other node, and it is unknown which is wrong: synchronize them. Until then no key expires in available databases, and changes stamped more than an hour ahead are deferred";
+            env.log(Level::Error, format!("{} {text}", describe_offset(other)));
         }
     }
 }
@@ -182,4 +172,9 @@ impl Replicas {
 fn clock_differs(env: &Env, peer: &Peer) -> bool {
     let bound_ms = env.config().clock_skew_max.as_millis() as u64;
     peer.clock_ahead_ms().is_some_and(|ahead| ahead.unsigned_abs() > bound_ms)
+}
+
+/// The beginning of a message about a clock that is `ahead_ms` ahead of this node's clock.
+fn describe_offset(ahead_ms: i64) -> String {
+    format!("this node's clock is {} ms {}", ahead_ms.abs(), if ahead_ms > 0 { "behind" } else { "ahead of" })
 }

@@ -223,3 +223,20 @@ impl LeaderHints {
         hint.node.filter(|node| *node == env.me() || fresh)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{GROUP, TestNode};
+
+    #[test]
+    fn hint_follows_the_newest_term_until_its_leader_falls_silent() {
+        let TestNode { mut env, shared, .. } = TestNode::new();
+        let (mut hints, lead) = (shared.leaders, |term| Leadership { group: GROUP, term: Term(term) });
+        assert!(hints.record_leadership(&env, NodeId(2), &lead(5)));
+        assert!(!hints.record_leadership(&env, NodeId(3), &lead(4)));
+        assert_eq!(hints.fresh_leader(&env, GROUP), Some(NodeId(2)));
+        env.set_now(env.now() + env.silence_timeout() * 2);
+        assert_eq!(hints.fresh_leader(&env, GROUP), None);
+    }
+}

@@ -24,6 +24,7 @@ use shard::op::upload::{Piece, UploadOp};
 use shard::op::{Invocation, Op, Transaction};
 use shard::{StateMachine, lock_set};
 use std::collections::BTreeSet;
+use twophase::Prepare;
 
 /// The growth that each counter's baseline counts as in a flush, including the baseline's place in the delta.
 const BASELINE_GROWTH_BYTES: usize = 200;
@@ -96,11 +97,7 @@ impl Admission<'_> {
     }
 
     /// Like `admit`, for one shard's part of a cross-shard transaction.
-    pub(super) fn admit_part(
-        &mut self,
-        cx: &mut Context,
-        prepare: &twophase::Prepare,
-    ) -> Result<(), RequestError> {
+    pub(super) fn admit_part(&mut self, cx: &mut Context, prepare: &Prepare) -> Result<(), RequestError> {
         let Some((condition, part)) = lock_set::decode(&prepare.operations) else { return Ok(()) };
         let op = Op::Transaction(part);
         if is_oversized_batch(self.machine, cx.env, condition, &op) {

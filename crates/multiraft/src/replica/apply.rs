@@ -7,7 +7,7 @@ use super::proposals::{Batch, PlacedRead};
 use super::read::execute_read;
 use super::wakeup::Executed;
 use crate::key_changes::record_changes;
-use crate::shared::Context;
+use crate::shared::{Context, Shared};
 use base::{Core, Entry, Index, Payload};
 use env::request::{Outcome, Waiter};
 use env::trace::record::Kind;
@@ -42,14 +42,7 @@ impl Replica {
             // Keep pins while proposals are in flight: a former leader may be the only replica that applies
             // its last proposals with their pins.
             indexes.ignore_pins(leader_term.is_none() && !self.proposals.has_inflight());
-            keyspace.set_encodings(cx.shared.encodings);
-            keyspace.watch_changes(cx.shared.observers.is_tracking());
-            keyspace.set_journaled(cx.shared.observers.is_streaming());
-            if cx.shared.observers.is_streaming() {
-                keyspace
-                    .limit_journal(cx.shared.memory.allowance(cx.env).map_or(usize::MAX, |it| it.work_bytes));
-            }
-            keyspace.set_lfu(cx.shared.memory.limits.lfu);
+            configure(keyspace, cx);
         }
         // A replica that restarts without knowing of a membership change may need votes from old members that
         // are gone, so the commit index is persisted below.
@@ -101,7 +94,7 @@ impl Replica {
             self.applied_term = entry.term;
             cx.shared.memory.limit_indexes(cx.env, self.group, &mut self.machine);
             let prepared_bytes = || self.machine.prepared_reply_bytes();
-            cx.shared.memory.turns.record_applied(self.group, entry.index, prepared_bytes);
+            cx.shared.memory.turns.release(self.group, entry.index, prepared_bytes);
             self.follower().serve_granted_reads(cx);
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
             if !cx.shared.skips_backlog {
@@ -173,9 +166,8 @@ impl Replica {
             }
             while let Some((_, read)) = reads.next_if(|(after, _)| *after == pos + 1) {
                 if read.deferrals_left > 0 {
-                    cx.shared
-                        .deferred_reads
-                        .push((group, (read.waiter, read.query, read.deferrals_left - 1)));
+                    let deferred = (read.waiter, read.query, read.deferrals_left - 1);
+                    cx.shared.deferred_reads.push((group, deferred));
                     continue;
                 }
                 let time = machine.time();
@@ -224,4 +216,17 @@ fn listen_for_events(
         is_own && !cx.shared.is_loaded && cx.shared.observers.event_classes() == Default::default(),
     );
     emits_events
+}
+
+/// Gives a keyspace the settings and observers that hold for the next entries.
+#[inline]
+fn configure(keyspace: &mut Keyspace, cx: &Context) {
+    let Shared { encodings, observers, memory, .. } = &*cx.shared;
+    keyspace.set_encodings(*encodings);
+    keyspace.watch_changes(observers.is_tracking());
+    keyspace.set_journaled(observers.is_streaming());
+    if observers.is_streaming() {
+        keyspace.limit_journal(memory.allowance(cx.env).map_or(usize::MAX, |it| it.work_bytes));
+    }
+    keyspace.set_lfu(memory.limits.lfu);
 }

@@ -151,12 +151,8 @@ impl MultiRaft {
             LongWork::Values(id, task) => self.cold_values().handle_task(io, id, task),
             LongWork::Write(index, fork) => {
                 // A snapshot may have replaced the state meanwhile.
-                let is_next = |entry: &Entry| entry.index == index;
-                if let Some(replica) = self
-                    .replicas
-                    .get_mut(group)
-                    .filter(|replica| replica.unapplied.front().is_some_and(is_next))
-                {
+                let is_next = |it: &&mut Replica| it.unapplied.front().is_some_and(|it| it.index == index);
+                if let Some(replica) = self.replicas.get_mut(group).filter(is_next) {
                     replica.machine.set_fork(fork);
                     replica.resume_apply(cx);
                 }

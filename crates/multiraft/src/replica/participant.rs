@@ -303,10 +303,8 @@ impl MultiRaft {
     pub(crate) fn set_participant_clocks(&mut self, io: &mut Io) {
         let wall = io.env.wall();
         self.announce_watermark(io.env);
-        for replica in self.replicas.iter_mut() {
-            if replica.is_serving() {
-                replica.step_participant(&mut self.shared.context(io), Input::WallClock(wall));
-            }
+        for replica in self.replicas.iter_mut().filter(|replica| replica.is_serving()) {
+            replica.step_participant(&mut self.shared.context(io), Input::WallClock(wall));
         }
     }
 

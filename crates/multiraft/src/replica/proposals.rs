@@ -428,19 +428,14 @@ impl Proposals {
     }
 
     /// Times out the waiters of in-flight proposals. The proposals may still be executed.
-    pub(super) fn time_out(
-        &mut self,
-        cx: &mut Context,
-        is_leader: bool,
-        is_late: impl Fn(Waiter, Time) -> bool,
-    ) {
+    pub(super) fn time_out(&mut self, cx: &mut Context, leads: bool, is_late: impl Fn(Waiter, Time) -> bool) {
         // Skip the scan while entries commit promptly.
         if self.inflight.front().is_none_or(|first| cx.env.now().since(first.since) < TIMEOUT_SCAN_AFTER) {
             return;
         }
         for Inflight { since, batch, is_overdue, .. } in &mut self.inflight {
             // Another leader may have committed the entry, whose events only this replica emits.
-            if !is_leader && !self.group.is_meta() && cx.env.now().since(*since) > MESSAGE_TIMEOUT {
+            if !leads && !self.group.is_meta() && cx.env.now().since(*since) > MESSAGE_TIMEOUT {
                 cx.shared.observers.record_lost_events(!std::mem::replace(is_overdue, true));
             }
             // The participant must learn of its proposals whenever they are applied.

@@ -27,7 +27,7 @@ impl Admission<'_> {
             .into_iter()
             .try_for_each(|it| cx.shared.memory.check_budget(self.group, it))?;
         let gap_bytes = self.unmetered_gap_bytes(cx, &op);
-        self.reserve_uploaded(cx, &op, gap_bytes)
+        self.reserve_upload(cx, &op, gap_bytes)
     }
 
     /// If a Prepare refers to an upload, adds the uploaded part's locks, which the participant needs for
@@ -41,9 +41,7 @@ impl Admission<'_> {
         let decoded = cx.shared.needs_admission(cx.env).then(|| lock_set::decode(&part.operations)).flatten();
         let error = decoded.map(|(_, transaction)| Op::Transaction(transaction)).and_then(|op| {
             let lacks_time = self.clock.lacks_time_for(self.raft, self.machine, cx.env, &op);
-            lacks_time
-                .then_some(RequestError::UnknownTime)
-                .or_else(|| self.reserve_uploaded(cx, &op, 0).err())
+            lacks_time.then_some(RequestError::UnknownTime).or_else(|| self.reserve_upload(cx, &op, 0).err())
         });
         match error {
             Some(error) => prepare.operations = lock_set::rejection(&error.to_resp()),
@@ -52,12 +50,7 @@ impl Admission<'_> {
     }
 
     /// Reserves the memory of an uploaded operation that the admission of its first piece couldn't see.
-    fn reserve_uploaded(
-        &mut self,
-        cx: &mut Context,
-        op: &Op<'_>,
-        gap_bytes: u64,
-    ) -> Result<(), RequestError> {
+    fn reserve_upload(&mut self, cx: &mut Context, op: &Op<'_>, gap_bytes: u64) -> Result<(), RequestError> {
         let resent = self.check_deltas(cx, op)?;
         let grows = super::growth_of(op).is_some();
         let bytes = if grows { computed_bytes(self.machine, op) } else { self.check_exempt(cx, op)? };

@@ -296,9 +296,8 @@ impl Waits<'_> {
     ) {
         let WaitToken { session, id } = token;
         if leader == io.env.me() {
-            self.with_replica(io, group, |replica, cx| {
-                replica.wakeups().register(cx, token, request, demand)
-            });
+            let Some(replica) = self.replicas.get_mut(group) else { return };
+            replica.wakeups().register(&mut self.shared.context(io), token, request, demand);
         } else {
             let message = WaitMessage::Register { id, request, demand };
             io.env.send(leader, &PeerMessage::Waits { group, session, message });
@@ -313,19 +312,16 @@ impl Waits<'_> {
             io.env.send(leader, &PeerMessage::Waits { group, session, message: WaitMessage::Renew(digest) });
             return true;
         }
-        self.with_replica(io, group, |replica, cx| replica.wakeups().renew(cx, session, digest))
-            != Some(false)
+        let cx = &mut self.shared.context(io);
+        self.replicas.get_mut(group).is_none_or(|replica| replica.wakeups().renew(cx, session, digest))
     }
 
     /// Handles a gateway's message about its blocked commands.
-    pub(crate) fn handle_message(
-        &mut self,
-        io: &mut Io,
-        group: GroupId,
-        session: SessionId,
-        message: WaitMessage,
-    ) {
-        self.with_replica(io, group, |replica, cx| match message {
+    pub(crate) fn handle(&mut self, io: &mut Io, group: GroupId, session: SessionId, message: WaitMessage) {
+        let (Some(replica), cx) = (self.replicas.get_mut(group), &mut self.shared.context(io)) else {
+            return;
+        };
+        match message {
             WaitMessage::Register { id, request, demand } => {
                 replica.wakeups().register(cx, WaitToken { session, id }, request, demand);
             }
@@ -336,45 +332,33 @@ impl Waits<'_> {
                 }
             }
             WaitMessage::Lost => {}
-        });
+        }
     }
 
     /// Withdraws a registration.
     pub fn cancel(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
-        if leader == io.env.me() {
-            self.with_replica(io, group, |replica, cx| replica.wakeups().release(cx, [token]));
-        } else {
+        if leader != io.env.me() {
             io.env.send(leader, &PeerMessage::CancelWait { group, session, id });
+        } else if let Some(replica) = self.replicas.get_mut(group) {
+            replica.wakeups().release(&mut self.shared.context(io), [token]);
         }
     }
 
     /// Reports that a woken cross-shard command has found nothing, so that the next consumers are woken.
     pub fn report_retried(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
-        if leader == io.env.me() {
-            self.with_replica(io, group, |replica, cx| {
-                let keys = replica.wait_queue.finish_attempt(token, false, cx.env.now());
-                replica.wakeups().wake_consumers(cx, keys);
-            });
-        } else {
+        if leader != io.env.me() {
             io.env.send(leader, &PeerMessage::WaitRetried { group, session, id });
+        } else if let Some(replica) = self.replicas.get_mut(group) {
+            let keys = replica.wait_queue.finish_attempt(token, false, io.env.now());
+            replica.wakeups().wake_consumers(&mut self.shared.context(io), keys);
         }
     }
 
     /// Takes the ids of the blocked commands that local leaders have woken.
     pub fn take_wakeups(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.shared.wakeups)
-    }
-
-    fn with_replica<T>(
-        &mut self,
-        io: &mut Io,
-        group: GroupId,
-        act: impl FnOnce(&mut Replica, &mut Context) -> T,
-    ) -> Option<T> {
-        let replica = self.replicas.get_mut(group)?;
-        Some(act(replica, &mut self.shared.context(io)))
     }
 }
 

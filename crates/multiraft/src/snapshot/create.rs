@@ -7,9 +7,8 @@ use crate::replica::Replica;
 use crate::replica::split::SplitState;
 use crate::shared::Context;
 use crate::values::entries::ReplicaValues;
-use crate::values::open_file;
+use crate::values::{OpenedFile, open_file};
 use base::codec::Encode;
-use base::value_file::ValueFile;
 use base::{Duration, Index, Membership, NodeId};
 use bytes::Bytes;
 use catalog::Feature;
@@ -22,7 +21,6 @@ use keyspace::cold::FileId;
 use raft::Raft;
 use shard::StateMachine;
 use shard::state_machine::State;
-use std::sync::Arc;
 use storage::{ChunkInfo, DiskRequest, Op as DiskOp, SnapshotId, SnapshotRecord, Token};
 
 /// The maximum number of chunk writes in flight. Serializing a chunk blocks the engine, and WAL writes queue
@@ -207,14 +205,9 @@ impl Snapshots {
 
     /// Reads cold values from the newest snapshot from now on. If that file couldn't be opened, the older
     /// files stay in use.
-    pub(crate) fn adopt(
-        &mut self,
-        machine: &mut StateMachine,
-        token: Token,
-        handle: Option<Arc<dyn ValueFile>>,
-    ) {
+    pub(crate) fn adopt(&mut self, machine: &mut StateMachine, token: Token, opened: OpenedFile) {
         let adoption = self.adoption.take_if(|(request, _)| *request == token);
-        if let (Some((_, file)), Some(handle), Some(keyspace)) = (adoption, handle, machine.keyspace_mut()) {
+        if let (Some((_, file)), Ok(handle), Some(keyspace)) = (adoption, opened, machine.keyspace_mut()) {
             keyspace.adopt_snapshot_file(file, handle);
         }
     }

@@ -155,7 +155,7 @@ impl Snapshots {
         bytes: Option<Bytes>,
     ) -> Option<Input> {
         let Some(install) = &mut self.install else {
-            self.handle_repair_chunk(env, from, chunk, bytes);
+            self.repair_chunk(env, from, chunk, bytes);
             return None;
         };
         let expected = install.record.chunks.get(chunk.number as usize);
@@ -276,10 +276,8 @@ impl Snapshots {
             return true;
         }
         cx.shared.snapshot_retry_at = cx.env.now() + DISK_FULL_BACKOFF;
-        let text = format!(
-            "{}: its next snapshot has no room on the disk; it will be retried later. Free some space",
-            self.group
-        );
+        let text = "its next snapshot has no room on the disk; it will be retried later. Free some space";
+        let text = format!("{}: {text}", self.group);
         cx.env.log(Level::Error, text);
         true
     }
@@ -398,6 +396,9 @@ impl Replica {
     pub(super) fn finish_install(&mut self, cx: &mut Context, machine: StateMachine) {
         let Some(install) = self.snapshots.install.take() else { return };
         self.machine = machine;
+        if cx.shared.observers.is_tracking() {
+            base::mark!("changes_skipped_by_a_snapshot");
+        }
         cx.shared.observers.report_gap("a replica was far behind, and was replaced by a snapshot");
         self.machine.set_bugs(cx.env.config().bugs);
         let index = install.record.index;

@@ -101,12 +101,7 @@ impl SnapshotLoader {
     }
 
     /// Handles a chunk read; `bytes` is `None` if it failed.
-    pub(crate) fn handle_chunk_read(
-        &mut self,
-        env: &mut Env,
-        token: Token,
-        bytes: Option<Bytes>,
-    ) -> LoadProgress {
+    pub(crate) fn handle_read(&mut self, env: &mut Env, token: Token, bytes: Option<Bytes>) -> LoadProgress {
         if self.reading.take_if(|reading| *reading == token).is_none() {
             return LoadProgress::Pending;
         }
@@ -221,19 +216,12 @@ impl MultiRaft {
         bytes: Option<Bytes>,
     ) {
         self.start_progress.add(bytes.as_ref().map_or(0, Bytes::len));
-        self.step_snapshot_loader(io, group, |load, env| load.handle_chunk_read(env, token, bytes));
+        self.step_snapshot_loader(io, group, |load, env| load.handle_read(env, token, bytes));
     }
 
     /// Routes a peer's chunk, or its reply that it has none, to an export, installation, repair or loader.
-    pub(crate) fn handle_snapshot_chunk(
-        &mut self,
-        io: &mut Io,
-        from: NodeId,
-        chunk: ChunkId,
-        bytes: Option<Bytes>,
-    ) {
-        let active = self.replicas.get_mut(chunk.group);
-        match active.filter(|replica| !replica.is_loading()) {
+    pub(crate) fn handle_chunk(&mut self, io: &mut Io, from: NodeId, chunk: ChunkId, bytes: Option<Bytes>) {
+        match self.replicas.get_mut(chunk.group).filter(|replica| !replica.is_loading()) {
             Some(replica) => {
                 if let Some(failure) = replica.snapshots.handle_chunk(io.env, from, chunk, bytes) {
                     replica.step(&mut self.shared.context(io), failure);
@@ -271,7 +259,7 @@ impl MultiRaft {
                 if let ReplicaState::Active(replica) = state {
                     replica.shut_down(&mut self.shared.context(io));
                 }
-                self.replace_damaged_replica(io, group, id, &reason);
+                self.mark_damaged(io, group, id, &reason);
             }
         }
     }

@@ -27,13 +27,7 @@ impl Snapshots {
         self.repair = Some(fetch);
     }
 
-    pub(super) fn handle_repair_chunk(
-        &mut self,
-        env: &mut Env,
-        from: NodeId,
-        chunk: ChunkId,
-        bytes: Option<Bytes>,
-    ) {
+    pub(super) fn repair_chunk(&mut self, env: &mut Env, from: NodeId, chunk: ChunkId, bytes: Option<Bytes>) {
         let Some(fetch) = &mut self.repair else { return };
         let expected = self.newest.chunks.get(chunk.number as usize);
         let is_valid = fetch.handle_chunk(env, from, chunk, bytes.as_ref(), expected);

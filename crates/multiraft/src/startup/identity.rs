@@ -124,6 +124,7 @@ pub(crate) struct Timekeeper<'a> {
 
 impl MultiRaft {
     /// The state that this node keeps in its identity record.
+    #[inline]
     pub fn identity(&self) -> &StoredIdentity {
         &self.identity
     }
@@ -138,7 +139,7 @@ impl MultiRaft {
     pub(crate) fn restore_metadata(&mut self, env: &mut Env, settings: Bytes) -> Result<(), DecodeError> {
         let LocalMetadata { generations, timing, peers, quarantined, silent_since, election_timeout } =
             LocalMetadata::decode(settings)?;
-        self.identity.silence.restore(silent_since);
+        (self.identity.silence.since, self.identity.silence.restored) = (silent_since, silent_since);
         (self.identity.generations, self.identity.quarantined) = (generations, quarantined);
         if let Some(timing) = timing {
             self.timekeeper().apply_timing(env, timing);
@@ -266,12 +267,16 @@ pub(crate) fn initial_metadata(peers: &[PeerAddress]) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use super::LocalMetadata;
-    use base::{Duration, GroupId, NodeId};
-    use bytes::Bytes;
-    use catalog::member::PeerAddress;
-    use catalog::state::Timing;
-    use std::collections::BTreeMap;
+    use super::*;
+
+    #[test]
+    fn generation_is_never_used_again() {
+        let (mut identity, id) =
+            (StoredIdentity::new(1), |generation| ReplicaId { node: NodeId(1), generation });
+        identity.record_generation(GroupId(1), 3);
+        identity.record_generation(GroupId(1), 2);
+        assert_eq!([2, 3, 4].map(|it| identity.is_unused(GroupId(1), id(it))), [false, false, true]);
+    }
 
     /// The format is specified in `docs/formats/log.md`.
     #[test]

@@ -17,18 +17,11 @@ pub(crate) struct Silence {
     /// The record of silence: the first incarnation since which this node has published nothing.
     pub(super) since: Option<u64>,
     /// The record of silence that the current incarnation found at its start.
-    restored: Option<u64>,
+    pub(super) restored: Option<u64>,
     /// Whether the current incarnation may have published.
     has_ended: bool,
     /// Whether the record's removal is on its way to the disk.
     pub(crate) is_removing: bool,
-}
-
-impl Silence {
-    /// Takes over the record that the current incarnation has found at its start.
-    pub(super) fn restore(&mut self, since: Option<u64>) {
-        (self.since, self.restored) = (since, since);
-    }
 }
 
 impl MultiRaft {

@@ -142,13 +142,7 @@ impl Uploads {
         Some(transfer)
     }
 
-    fn begin_transfer(
-        &mut self,
-        cx: &mut Context,
-        waiter: Waiter,
-        purpose: Purpose,
-        senders: Vec<Sender>,
-    ) -> u64 {
+    fn begin(&mut self, cx: &mut Context, waiter: Waiter, purpose: Purpose, senders: Vec<Sender>) -> u64 {
         base::mark!("a_large_write_is_uploaded");
         let id = self.next_id(cx.env).number;
         let oversized = senders.iter().find(|sender| sender.total_bytes() > UPLOAD_BYTES_MAX);
@@ -209,13 +203,7 @@ impl Uploads {
     }
 
     /// Passes the outcome of an uploaded operation to its waiter.
-    pub(crate) fn handle_upload_outcome(
-        &mut self,
-        cx: &mut Context,
-        group: GroupId,
-        id: u64,
-        outcome: Outcome,
-    ) {
+    pub(crate) fn handle_outcome(&mut self, cx: &mut Context, group: GroupId, id: u64, outcome: Outcome) {
         let outcome = match outcome {
             Outcome::Done(reply) if reply == UPLOAD_LOST => Outcome::Rejected(RequestError::Other(reply)),
             outcome => outcome,
@@ -230,12 +218,7 @@ impl Uploads {
 
     /// The shard and the error if a transfer must fail. Without a majority, a transfer fails at once like any
     /// other write, unless a shard has taken some pieces: a brief outage shouldn't waste that progress.
-    fn failure_of(
-        &self,
-        leaders: Leaders<'_>,
-        env: &Env,
-        transfer: &Transfer,
-    ) -> Option<(GroupId, RequestError)> {
+    fn error_of(&self, leaders: Leaders, env: &Env, transfer: &Transfer) -> Option<(GroupId, RequestError)> {
         let has_progressed = transfer.senders.iter().any(Sender::has_progressed);
         transfer.senders.iter().filter(|sender| !sender.has_arrived()).find_map(
             |&Sender { group, .. }| {
@@ -306,7 +289,7 @@ impl MultiRaft {
         let sender = Sender::new(group, id, Bytes::new(), encoded.into(), grows);
         let persistent = persistent || matches!(waiter, Waiter::Requeue(_));
         let cx = &mut self.shared.context(io);
-        self.uploads.begin_transfer(cx, waiter, Purpose::Execute { persistent }, vec![sender]);
+        self.uploads.begin(cx, waiter, Purpose::Execute { persistent }, vec![sender]);
         true
     }
 
@@ -333,7 +316,7 @@ impl MultiRaft {
             return None;
         }
         let (execution_time, purpose) = (execution_time(&senders), Purpose::Prepare { holds_locks });
-        let transfer = self.uploads.begin_transfer(&mut self.shared.context(io), waiter, purpose, senders);
+        let transfer = self.uploads.begin(&mut self.shared.context(io), waiter, purpose, senders);
         Some(UploadedParts { transfer, execution_time })
     }
 
@@ -413,8 +396,8 @@ impl MultiRaft {
         }
         let transfers =
             self.uploads.transfers.iter().filter(|(_, it)| !it.is_uploaded && !io.env.just_resumed());
-        let failure_of = |transfer| self.uploads.failure_of(self.leaders(), io.env, transfer);
-        let failed = Vec::from_iter(transfers.filter_map(|(id, it)| Some((*id, failure_of(it)?))));
+        let error_of = |transfer| self.uploads.error_of(self.leaders(), io.env, transfer);
+        let failed = Vec::from_iter(transfers.filter_map(|(id, it)| Some((*id, error_of(it)?))));
         for (id, (group, error)) in failed {
             self.uploads.fail_transfer(&mut self.shared.context(io), id, group, error);
         }

@@ -55,9 +55,8 @@ impl Ticks {
 impl Replicas {
     fn free_deleted(&mut self, shared: &mut Shared, groups: impl Iterator<Item = GroupId>, mut steps: usize) {
         for group in groups {
-            let Some(keyspace) = self.get_mut(group).and_then(|it| it.machine.keyspace_mut()) else {
-                continue;
-            };
+            let keyspace = self.get_mut(group).and_then(|it| it.machine.keyspace_mut());
+            let Some(keyspace) = keyspace else { continue };
             while steps > 0 && keyspace.reclaim(STEP_ENTRIES) {
                 steps -= 1;
                 shared.wake(group);

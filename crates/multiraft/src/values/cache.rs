@@ -4,9 +4,8 @@
 //! While too many victims wait for their spill, no replica applies an entry or loads a chunk.
 
 use super::entries::Wait;
-use super::{ColdValues, Purpose, Values, open_file};
+use super::{ColdValues, OpenedFile, Purpose, Values, open_file};
 use crate::per_group::Totals;
-use base::value_file::ValueFile;
 use base::{Duration, GroupId, Time};
 use env::api::Level;
 use env::value_cache::ValueCache;
@@ -15,8 +14,6 @@ use env::{Env, Io};
 use keyspace::cold::{ROUNDS_SURVIVED_MAX, Spill, ValueSizes};
 use shard::state_machine::cold::task::ValueTask;
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use storage::ReadError;
 
 /// A search for victims frees up to this much more than it must, so that spills are large.
 const HEADROOM_BYTES_MAX: u64 = 256 << 10;
@@ -131,9 +128,8 @@ impl ColdValues<'_> {
         if !self.shared.memory.spills.lags(settings) {
             for group in std::mem::take(&mut self.shared.values.cache.waiting) {
                 self.replicas.resume_snapshot_loader(self.shared, io.env, group);
-                if let Some(replica) =
-                    self.replicas.get_mut(group).filter(|it| it.values.wait == Some(Wait::Room))
-                {
+                let replica = self.replicas.get_mut(group);
+                if let Some(replica) = replica.filter(|it| it.values.wait == Some(Wait::Room)) {
                     replica.resume_apply(&mut self.shared.context(io));
                 }
             }
@@ -188,12 +184,7 @@ impl ColdValues<'_> {
         }
     }
 
-    pub(super) fn handle_spill_file(
-        &mut self,
-        io: &mut Io,
-        group: GroupId,
-        file: Result<Arc<dyn ValueFile>, ReadError>,
-    ) {
+    pub(super) fn handle_spill_file(&mut self, io: &mut Io, group: GroupId, file: OpenedFile) {
         self.shared.values.cache.opening.remove(&group);
         self.shared.values.touch(group);
         match (file, self.replicas[group].keyspace_mut()) {

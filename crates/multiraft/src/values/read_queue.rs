@@ -23,6 +23,9 @@ pub(super) struct ReadQueue {
     copied_bytes: u64,
 }
 
+/// A read that has left the queue without starting.
+type Taken = (GroupId, Reader, Size);
+
 #[derive(Debug)]
 struct Waiting {
     group: GroupId,
@@ -147,15 +150,11 @@ impl ReadQueue {
     }
 
     /// Takes out the reads that have waited for the disk since a time that `is_late`.
-    pub(super) fn take_late(
-        &mut self,
-        env: &Env,
-        is_late: impl Fn(Time) -> bool,
-    ) -> Vec<(GroupId, Reader, Size)> {
+    pub(super) fn take_late(&mut self, env: &Env, is_late: impl Fn(Time) -> bool) -> Vec<Taken> {
         self.take_if(|it| is_late(it.since) && !it.awaits_link(env))
     }
 
-    fn take_if(&mut self, is_taken: impl Fn(&Waiting) -> bool) -> Vec<(GroupId, Reader, Size)> {
+    fn take_if(&mut self, is_taken: impl Fn(&Waiting) -> bool) -> Vec<Taken> {
         let mut taken = Vec::new();
         self.waiting.retain(|it| {
             let stays = !is_taken(it);

@@ -241,9 +241,8 @@ impl ValueLoader<'_> {
     pub(super) fn stop_for_repair(&mut self, cx: &mut Context, why: String) {
         base::mark!("entry_needs_unreadable_value");
         if self.raft.is_replaying() {
-            return cx
-                .env
-                .fatal(format!("replaying the log of {} failed: {why}; start the node again", self.group));
+            let text = format!("replaying the log of {} failed: {why}; start the node again", self.group);
+            return cx.env.fatal(text);
         }
         let text = "applies no more writes until it gets a snapshot from another replica. Without one, restart the node, and run `sihai recover` if it asks for that";
         cx.env.log(Level::Error, format!("{}: {why}, so this replica {text}", self.group));

@@ -81,13 +81,10 @@ impl Frontend<'_> {
     pub(super) fn report(&mut self, topic: Topic) -> Bytes {
         Bytes::from(match topic {
             Topic::Status => self.status_report(),
-            Topic::History { since_ms } => to_json(&self.state.history.since(
-                &self.state.startup,
-                self.connections,
-                self.env,
-                self.raft,
-                since_ms,
-            )),
+            Topic::History { since_ms } => {
+                let (history, startup) = (&mut self.state.history, &self.state.startup);
+                to_json(&history.since(startup, self.connections, self.env, self.raft, since_ms))
+            }
             Topic::Transactions => to_json(&self.inspector().oldest_transactions()),
             Topic::SlowLog => to_json(&self.inspector().newest_slow_commands()),
             Topic::Clients => to_json(&self.inspector().most_recent_clients()),

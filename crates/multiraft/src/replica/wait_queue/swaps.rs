@@ -18,18 +18,12 @@ pub(super) struct SwapPause {
 
 impl SwapPause {
     /// Pauses a database that a waiter leaves or enters.
-    pub(super) fn add(
-        &mut self,
-        database: DatabaseId,
-        waiters: &BTreeMap<WaitToken, Registration>,
-        now: Time,
-    ) {
+    pub(super) fn add(&mut self, database: DatabaseId, waits: &BTreeMap<WaitToken, Registration>, now: Time) {
         if self.databases.is_empty() {
             self.since = now;
         }
         if self.databases.insert(database) {
-            let own =
-                waiters.iter().filter(|(_, it)| it.request.exclusive && it.database() == Some(database));
+            let own = waits.iter().filter(|(_, it)| it.request.exclusive && it.database() == Some(database));
             self.awaited.extend(own.map(|(token, _)| token));
         }
     }

@@ -106,7 +106,7 @@ impl Cuts {
         self.report(waiter, is_read.then_some(result));
     }
 
-    /// Queues the end of a cut for `MultiRaft::poll_cut`.
+    /// Queues the end of a cut for `Followers::poll_cut`.
     pub(crate) fn report(&mut self, waiter: Waiter, result: Option<CutResult>) {
         self.finished.push_back((waiter, result));
     }

@@ -78,9 +78,9 @@ impl MultiRaft {
         let (durability, reads) = (durability::from_catalog(catalog), reads::from_catalog(catalog));
         let attached = attached::from_catalog(catalog);
         let (failover, leaders) = (failover::from_catalog(catalog), catalog.leaders());
-        let was_told = self.removals.noticed_at().is_some();
-        let removed = was_told || catalog.is_removed(env.me());
-        let any_removed = was_told || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
+        let has_notice = self.removals.noticed_at().is_some();
+        let removed = has_notice || catalog.is_removed(env.me());
+        let any_removed = has_notice || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
         let swaps = catalog.swaps().clone();
         let swapped = databases != self.view.databases || swaps.moves() != self.view.swaps.moves();
         if swapped {

@@ -5,11 +5,10 @@
 
 use crate::local::local_store;
 use crate::replicator::Replicator;
-use base::{Context, Duration, NodeId, Time};
+use base::{Context, Duration, NodeId, OrdSet, Time};
 use env::api::Level;
 use env::{Env, Io};
 use multiraft::MultiRaft;
-use std::collections::BTreeSet;
 
 /// The longest time for which a node that is catching up fails its probes.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
@@ -23,9 +22,9 @@ pub(crate) enum CatchUp {
     #[default]
     Away,
     /// The node reaches only these peers, which are no majority, and has all writes that they have reported.
-    Cut(BTreeSet<NodeId>),
+    Cut(OrdSet<NodeId>),
     /// The node lacks some writes of its peers' first reports, or some peers haven't reported yet.
-    Behind { since: Time, query_at: Time, reported: BTreeSet<NodeId>, target: Context },
+    Behind { since: Time, query_at: Time, reported: OrdSet<NodeId>, target: Context },
     /// The node has been in contact with a majority of the members ever since it caught up.
     Done,
 }
@@ -44,8 +43,8 @@ impl Replicator {
     pub(crate) fn tick_catch_up(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let (now, members) = (io.env.now(), &raft.view().gossip_members);
         let Some(store) = local_store(raft).filter(|_| raft.view().known) else { return };
-        let active: BTreeSet<NodeId> = io.env.active_peers().collect();
-        let caught_up = |active: BTreeSet<NodeId>| match 2 * (active.len() + 1) > members.len() {
+        let active: OrdSet<NodeId> = io.env.active_peers().collect();
+        let caught_up = |active: OrdSet<NodeId>| match 2 * (active.len() + 1) > members.len() {
             true => CatchUp::Done,
             false => CatchUp::Cut(active),
         };
@@ -80,7 +79,7 @@ impl Replicator {
                 CatchUp::Behind {
                     since: now,
                     query_at: now,
-                    reported: BTreeSet::new(),
+                    reported: OrdSet::new(),
                     target: Context::default(),
                 }
             }

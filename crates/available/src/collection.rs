@@ -10,13 +10,13 @@
 
 use crate::local::{local_store, try_propose_crdt_op};
 use crate::replicator::Replicator;
-use base::{Context, Duration, NodeId, Time, UnixMillis};
+use base::{Context, Duration, NodeId, OrdMap, OrdSet, Time, UnixMillis};
 use crdt::{Garbage, Rule, Stable};
 use env::api::Level;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::CrdtOp;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// The pause between two rounds, unless the first has left work undone.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ pub(crate) struct Collection {
     since: Time,
     next_at: Time,
     /// The absent members, each with the time at which it first missed a round.
-    absent: BTreeMap<NodeId, Time>,
+    absent: OrdMap<NodeId, Time>,
     /// The last time at which an absent member may have received updates.
     reached_at: UnixMillis,
     /// When `watch_absent_members` last ran.
@@ -156,7 +156,7 @@ impl Replicator {
 
     fn confirm_round(&mut self, io: &mut Io, raft: &mut MultiRaft, stable: Stable, is_late: bool) -> Step {
         let (now, began) = (io.env.now(), self.collection.since);
-        let (mut reported, mut missing) = (Context::default(), BTreeSet::new());
+        let (mut reported, mut missing) = (Context::default(), OrdSet::new());
         for node in raft.view().gossip_members.iter().filter(|node| **node != io.env.me()) {
             match self.peer_state(*node).filter(|it| it.at >= began && it.context.covers(&stable.seen)) {
                 Some(state) => reported.merge(&state.context),
@@ -175,7 +175,7 @@ impl Replicator {
         Step::CatchingUp(Stable { absent_since: self.collection.absent_since(), ..stable }, reported)
     }
 
-    fn record_absences(&mut self, env: &mut Env, raft: &MultiRaft, missing: &BTreeSet<NodeId>) {
+    fn record_absences(&mut self, env: &mut Env, raft: &MultiRaft, missing: &OrdSet<NodeId>) {
         let (now, mut absent) = (env.now(), std::mem::take(&mut self.collection.absent));
         if !absent.keys().eq(missing) {
             self.collection.scanned_until = UnixMillis(0);

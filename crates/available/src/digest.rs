@@ -3,12 +3,11 @@
 
 use crate::replicator::Replicator;
 use base::database::{Database, Direction, Kind, ScanPosition};
-use base::{DatabaseId, Range, UnixMillis};
+use base::{DatabaseId, OrdMap, Range, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 use crdt::CrdtStats;
 use multiraft::MultiRaft;
-use std::collections::BTreeMap;
 
 /// The comparable state of one node's replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub struct AvailableDigest {
     /// The causal context and CRDT state, encoded as for anti-entropy.
     pub state: Bytes,
     /// The materialized values that commands read, by database and key.
-    pub values: BTreeMap<(DatabaseId, Vec<u8>), MaterializedValue>,
+    pub values: OrdMap<(DatabaseId, Vec<u8>), MaterializedValue>,
     /// Size statistics of the CRDT state.
     pub stats: CrdtStats,
 }
@@ -43,7 +42,7 @@ impl Replicator {
         store.check(metadata);
         let (_, state) = store.extract(&Range::ALL, usize::MAX, metadata);
         let stats = store.stats();
-        let (mut values, local) = (BTreeMap::new(), replica.group());
+        let (mut values, local) = (OrdMap::new(), replica.group());
         for id in metadata.database_ids().into_iter().filter(|id| is_available(*id)) {
             raft.peeker().read_database(local, id, |database| add_values(&mut values, id, database));
         }
@@ -52,7 +51,7 @@ impl Replicator {
 }
 
 fn add_values(
-    all: &mut BTreeMap<(DatabaseId, Vec<u8>), MaterializedValue>,
+    all: &mut OrdMap<(DatabaseId, Vec<u8>), MaterializedValue>,
     id: DatabaseId,
     database: &dyn Database,
 ) {

@@ -7,14 +7,13 @@
 
 use crate::local::{local_crdt, try_propose_crdt_op};
 use crate::replicator::Replicator;
-use base::{Context, DatabaseId, Dots, Duration, GroupId, NodeId, Time};
+use base::{Context, DatabaseId, Dots, Duration, GroupId, NodeId, OrdSet, Time};
 use catalog::state::databases::is_available;
 use env::api::Level;
 use env::faults::{Fault, LOCAL_GROUP_DAMAGED};
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::{CrdtOp, CrdtState};
-use std::collections::BTreeSet;
 
 /// The error while the sync is in progress.
 const SYNCING: &str = "LOADING this node has just started, and is syncing its available databases from the other nodes. Retry in a moment, or ask another node";
@@ -52,7 +51,7 @@ pub(crate) struct SyncProgress {
     /// Serve despite the sync: the node was online from the start, or the sync has stalled.
     can_serve: bool,
     /// The peers that have reported a version vector.
-    reported: BTreeSet<NodeId>,
+    reported: OrdSet<NodeId>,
     /// The union of each peer's first report. It remains the target if that peer becomes unreachable or is
     /// removed.
     target: Context,

@@ -12,7 +12,7 @@ use crate::incarnation::PendingIncarnation;
 use crate::initial_sync::InitialSync;
 use crate::local::{local_machine, local_store, try_propose_crdt_op};
 use crate::retirement::RetirementPhase;
-use base::{Duration, NodeId, Outbox, Term, Time};
+use base::{Duration, NodeId, OrdMap, Outbox, Term, Time};
 use crdt::{MergeError, Rule};
 use env::api::Level;
 use env::environment::should_warn;
@@ -23,7 +23,7 @@ use in_flight::InFlight;
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::{CrdtEvent, CrdtOp, CrdtState};
 use source::{Delivered, GossipSource};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 mod in_flight;
 mod progress;
@@ -58,7 +58,7 @@ pub struct Replicator {
     /// The garbage collection.
     pub(crate) collection: Collection,
     /// The time until which each removed node may still hand over its data; 0 once the handover has ended.
-    pub(crate) handovers: BTreeMap<NodeId, Time>,
+    pub(crate) handovers: OrdMap<NodeId, Time>,
     pub(crate) gossip: Gossip,
     effects: Outbox<Effect>,
     /// The deltas that are held until the local group's time has been set back. If they were dropped, gossip
@@ -96,7 +96,7 @@ impl Replicator {
             repair: RepairCommit::default(),
             catch_up: CatchUp::default(),
             collection: Collection::default(),
-            handovers: BTreeMap::new(),
+            handovers: OrdMap::new(),
             gossip: Gossip::new(Config::new(me, seed)),
             effects: Outbox::new(),
             held: Vec::new(),

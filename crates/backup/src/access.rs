@@ -7,10 +7,9 @@
 
 use crate::context::{Archived, Context};
 use crate::format::plan_name;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdMap, Time};
 use catalog::backup::{BackupPlan, Location};
 use env::api::{ArchiveAction, ArchiveError, Object};
-use std::collections::BTreeMap;
 
 /// The time between two checks of the location: while all nodes reach it, while some fail, and while all
 /// fail.
@@ -38,9 +37,9 @@ pub(crate) struct Access {
     /// Counts the attempts to store the plan's object again, which the nodes make in turn.
     repairs: usize,
     /// The writes in flight by request id, each with its node, and with a deadline if the write is relayed.
-    writes: BTreeMap<u64, (NodeId, Option<Time>)>,
-    read_faults: BTreeMap<NodeId, Fault>,
-    write_faults: BTreeMap<NodeId, Fault>,
+    writes: OrdMap<u64, (NodeId, Option<Time>)>,
+    read_faults: OrdMap<NodeId, Fault>,
+    write_faults: OrdMap<NodeId, Fault>,
     is_gone: bool,
     error: Option<String>,
     problems: Vec<String>,
@@ -51,8 +50,8 @@ pub(crate) struct Access {
 struct Round {
     step: Step,
     began: Time,
-    awaited: BTreeMap<u64, NodeId>,
-    results: BTreeMap<NodeId, Archived>,
+    awaited: OrdMap<u64, NodeId>,
+    results: OrdMap<NodeId, Archived>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,9 +83,9 @@ impl Access {
             round: None,
             round_at: Time::ZERO,
             repairs: 0,
-            writes: BTreeMap::new(),
-            read_faults: BTreeMap::new(),
-            write_faults: BTreeMap::new(),
+            writes: OrdMap::new(),
+            read_faults: OrdMap::new(),
+            write_faults: OrdMap::new(),
             is_gone: false,
             error,
             problems: Vec::new(),
@@ -224,7 +223,7 @@ impl Access {
         let awaited =
             nodes.into_iter().map(|node| (cx.request_via(node, &self.location, action.clone()), node));
         let awaited = awaited.collect();
-        self.round = Some(Round { step, began: cx.io.env.now(), awaited, results: BTreeMap::new() });
+        self.round = Some(Round { step, began: cx.io.env.now(), awaited, results: OrdMap::new() });
     }
 
     fn end_round(&mut self, cx: &mut Context, Round { step, results, .. }: Round) {
@@ -256,7 +255,7 @@ impl Access {
         }
     }
 
-    fn end_check(&mut self, now: Time, results: &BTreeMap<NodeId, Archived>) {
+    fn end_check(&mut self, now: Time, results: &OrdMap<NodeId, Archived>) {
         // A node that is down is reported as such.
         self.read_faults.retain(|node, _| results.contains_key(node));
         self.round_at = now + if self.read_faults.is_empty() { CHECK_INTERVAL } else { FAULT_INTERVAL };
@@ -275,7 +274,7 @@ impl Fault {
     }
 }
 
-fn record(faults: &mut BTreeMap<NodeId, Fault>, node: NodeId, error: &ArchiveError, at: Time) {
+fn record(faults: &mut OrdMap<NodeId, Fault>, node: NodeId, error: &ArchiveError, at: Time) {
     let count = faults.get(&node).map_or(0, |fault| fault.count).saturating_add(1);
     faults.insert(node, Fault { cause: error.to_string(), count, at });
 }

@@ -8,10 +8,9 @@ use crate::context::Context;
 use crate::format::AvailableRange;
 use crate::participant::read_range;
 use crate::tail::{FETCH_INTERVAL, FETCH_TIMEOUT, Log};
-use base::{Duration, Entry, Index, NodeId, Time, UnixMillis};
+use base::{Duration, Entry, Index, NodeId, OrdMap, Time, UnixMillis};
 use catalog::backup::AvailableSource;
 use env::wire::backup::{BackupMessage, EntryRange};
-use std::collections::BTreeMap;
 use storage::SnapshotId;
 
 /// The source is given up after this long without contact.
@@ -25,7 +24,7 @@ pub(crate) struct AvailableLog {
     source: AvailableSource,
     log: Log,
     /// For each waiting mark: the source's last applied entry, and how long the mark waits for it.
-    marks: BTreeMap<UnixMillis, (Index, Time)>,
+    marks: OrdMap<UnixMillis, (Index, Time)>,
     fetch_at: Time,
     reached_at: Time,
     is_broken: bool,
@@ -35,7 +34,7 @@ impl AvailableLog {
     /// Begins to collect after the source's entries that are already stored.
     pub(crate) fn new(source: AvailableSource, now: Time) -> Self {
         let log = Log::after(source.shipped);
-        Self { source, log, marks: BTreeMap::new(), fetch_at: now, reached_at: now, is_broken: false }
+        Self { source, log, marks: OrdMap::new(), fetch_at: now, reached_at: now, is_broken: false }
     }
 
     pub(crate) fn node(&self) -> NodeId {

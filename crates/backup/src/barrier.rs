@@ -11,10 +11,9 @@
 
 use crate::context::Context;
 use crate::format::{Mark, Owner};
-use base::{GroupId, Index, NodeId, Time, UnixMillis};
+use base::{GroupId, Index, NodeId, OrdMap, OrdSet, Time, UnixMillis};
 use catalog::state::databases::Mode;
 use env::wire::backup::{BackupMessage, HeldGroup, ReleasedGroup};
-use std::collections::{BTreeMap, BTreeSet};
 use twophase::TxId;
 
 /// Why a group takes no part in a full backup.
@@ -41,11 +40,11 @@ pub(crate) struct Barrier {
     is_released: bool,
     deadline: Time,
     /// The nodes that were asked to pause, each with whether its local group takes part.
-    nodes: BTreeMap<NodeId, bool>,
-    awaited: BTreeSet<NodeId>,
-    held: BTreeMap<Owner, (NodeId, HeldGroup)>,
+    nodes: OrdMap<NodeId, bool>,
+    awaited: OrdSet<NodeId>,
+    held: OrdMap<Owner, (NodeId, HeldGroup)>,
     /// The transactions in doubt that each confirmed group has committed.
-    confirmed: BTreeMap<GroupId, Vec<TxId>>,
+    confirmed: OrdMap<GroupId, Vec<TxId>>,
     mark: Mark,
     source: Option<NodeId>,
 }
@@ -55,7 +54,7 @@ pub(crate) struct Barrier {
 pub(crate) struct Cut {
     pub(crate) mark: Mark,
     /// Each group's state at the mark, and the node that reported the state.
-    pub(crate) held: BTreeMap<Owner, (NodeId, HeldGroup)>,
+    pub(crate) held: OrdMap<Owner, (NodeId, HeldGroup)>,
     /// The node that was asked for the available databases, if it has answered.
     pub(crate) source: Option<NodeId>,
 }
@@ -70,7 +69,7 @@ impl Barrier {
         source: Option<NodeId>,
     ) -> Result<Self, String> {
         let catalog = settled_catalog(cx, Index::ZERO)?;
-        let mut nodes = BTreeMap::new();
+        let mut nodes = OrdMap::new();
         for group in catalog.placement().keys() {
             let leader = cx.raft.leader_of(cx.io.env, *group).filter(|leader| cx.reaches(*leader));
             nodes.insert(leader.ok_or_else(|| format!("{group} has no leader"))?, false);
@@ -96,8 +95,8 @@ impl Barrier {
             deadline: cx.io.env.now() + cx.io.env.config().election_timeout,
             awaited: nodes.keys().copied().collect(),
             nodes,
-            held: BTreeMap::new(),
-            confirmed: BTreeMap::new(),
+            held: OrdMap::new(),
+            confirmed: OrdMap::new(),
             mark: Mark::default(),
             source,
         })
@@ -170,7 +169,7 @@ impl Barrier {
         }
         self.mark.time = cx.io.env.known_wall().ok_or("this node's clock is wrong")?;
         self.mark.revision = self.held.values().map(|(_, held)| held.revision).max().unwrap_or_default();
-        let in_doubt: BTreeSet<TxId> = self.prepared().map(|(id, _)| *id).collect();
+        let in_doubt: OrdSet<TxId> = self.prepared().map(|(id, _)| *id).collect();
         let in_doubt = Vec::from_iter(in_doubt);
         for node in self.nodes.keys() {
             cx.send(*node, BackupMessage::Release { barrier: self.id, in_doubt: in_doubt.clone() });
@@ -191,14 +190,14 @@ impl Barrier {
             return Err(format!("{group} has changed during the barrier"));
         }
 
-        let mut votes: BTreeSet<(GroupId, TxId)> = BTreeSet::new();
+        let mut votes: OrdSet<(GroupId, TxId)> = OrdSet::new();
         for (_, held) in self.held.values() {
             let committed = self.confirmed.get(&held.group).into_iter().flatten();
             votes.extend(held.prepared.iter().map(|(id, _)| id).chain(committed).map(|id| (held.group, *id)));
         }
         let committed =
             self.prepared().filter(|(id, shards)| shards.iter().all(|shard| votes.contains(&(shard, *id))));
-        let committed: BTreeSet<TxId> = committed.map(|(id, _)| *id).collect();
+        let committed: OrdSet<TxId> = committed.map(|(id, _)| *id).collect();
         let mark = Mark { committed: committed.into_iter().collect(), ..std::mem::take(&mut self.mark) };
         let source = self.source.filter(|node| self.held.contains_key(&Owner::Node(*node)));
         Ok(Cut { mark, held: std::mem::take(&mut self.held), source })

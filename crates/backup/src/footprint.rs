@@ -2,21 +2,20 @@
 //! streams all other keys straight from the snapshot.
 
 use base::codec::Decode;
-use base::{DatabaseId, Entry, Payload};
+use base::{DatabaseId, Entry, OrdSet, Payload};
 use bytes::Bytes;
 use catalog::digest::fnv1a;
 use shard::lock_set;
 use shard::op::upload::{UploadId, UploadOp};
 use shard::op::{BadBatch, BatchReader, Op, WriteSet};
-use std::collections::BTreeSet;
 use twophase::Operation;
 
 /// A superset of the keys that a range of a shard's log reads or writes.
 #[derive(Debug, Default)]
 pub(crate) struct Footprint {
     /// The hashes of the keys. A collision only loads one key more.
-    keys: BTreeSet<u64>,
-    databases: BTreeSet<DatabaseId>,
+    keys: OrdSet<u64>,
+    databases: OrdSet<DatabaseId>,
     is_everything: bool,
 }
 

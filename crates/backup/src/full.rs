@@ -5,14 +5,14 @@ use crate::barrier::Cut;
 use crate::context::Context;
 use crate::format::{MANIFEST, Manifest, Owner, Part, length_of};
 use base::codec::Encode;
-use base::{DatabaseId, Duration, GroupId, NodeId, Time};
+use base::{DatabaseId, Duration, GroupId, NodeId, OrdMap, Time};
 use bytes::Bytes;
 use catalog::state::databases::Mode;
 use env::api::Object;
 use env::wire::ChunkId;
 use env::wire::backup::{BackupMessage, PinnedSnapshot, SnapshotState};
 use shard::state_machine::crdt::CRDT_CHUNK;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use storage::SnapshotId;
 
 /// The most chunks that are requested at a time.
@@ -36,7 +36,7 @@ pub(crate) struct Full {
     /// The numbers of the current snapshot's next chunk to pack, and of its next chunk to request.
     next: u32,
     requested: u32,
-    arrived: BTreeMap<u32, Bytes>,
+    arrived: OrdMap<u32, Bytes>,
     progress_at: Time,
     pinned_at: Time,
     block: Vec<Bytes>,
@@ -102,7 +102,7 @@ impl Full {
             sources: sources.collect(),
             next: 0,
             requested: 0,
-            arrived: BTreeMap::new(),
+            arrived: OrdMap::new(),
             progress_at: now,
             pinned_at: Time::ZERO,
             block: Vec::new(),
@@ -238,7 +238,7 @@ impl Full {
             return;
         }
         self.pinned_at = cx.io.env.now();
-        let mut by_node: BTreeMap<NodeId, Vec<PinnedSnapshot>> = BTreeMap::new();
+        let mut by_node: OrdMap<NodeId, Vec<PinnedSnapshot>> = OrdMap::new();
         for &Source { node, group, id, .. } in &self.sources {
             by_node.entry(node).or_default().push(PinnedSnapshot {
                 group,

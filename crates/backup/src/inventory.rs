@@ -6,8 +6,7 @@
 //! chooses the objects to delete.
 
 use crate::format::{MANIFEST, parse_series};
-use base::UnixMillis;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet, UnixMillis};
 
 mod inspection;
 mod retention;
@@ -111,7 +110,7 @@ pub struct Point<'a> {
 impl Inventory {
     /// Groups the objects of a listing into series, full backups and segments.
     fn new(listing: impl IntoIterator<Item = Listed>) -> Self {
-        let mut all: BTreeMap<(u64, String), Series> = BTreeMap::new();
+        let mut all: OrdMap<(u64, String), Series> = OrdMap::new();
         for object in listing {
             let name = object.name.clone();
             let [folder, within, file] = name.split('/').collect::<Vec<_>>()[..] else { continue };
@@ -148,7 +147,7 @@ impl Inventory {
     }
 
     /// The clusters that have complete backups. `None` stands for backups whose cluster is unknown.
-    pub fn clusters(&self) -> BTreeSet<Option<u128>> {
+    pub fn clusters(&self) -> OrdSet<Option<u128>> {
         let complete = self.series.iter().filter(|series| series.fulls.iter().any(StoredFull::is_complete));
         complete.map(|series| series.cluster).collect()
     }

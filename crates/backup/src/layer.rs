@@ -6,7 +6,7 @@ use crate::participant::Participant;
 use crate::relay::Relay;
 use crate::shipper::Shipper;
 use crate::start::Checks;
-use base::{GroupId, Index, NodeId, Time, UnixMillis};
+use base::{GroupId, Index, NodeId, OrdMap, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::BackupPlan;
 use env::Io;
@@ -15,7 +15,6 @@ use env::request::ReplyTicket;
 use env::wire::ChunkId;
 use env::wire::backup::BackupMessage;
 use multiraft::MultiRaft;
-use std::collections::BTreeMap;
 
 /// The most clients that read a backup from one node at a time.
 const DOWNLOADS_MAX: usize = 4;
@@ -33,7 +32,7 @@ pub struct Backups {
     participant: Participant,
     relay: Relay,
     checks: Checks,
-    downloads: BTreeMap<ClientId, Download>,
+    downloads: OrdMap<ClientId, Download>,
     shipper: Option<Box<Shipper>>,
 }
 

@@ -1,15 +1,14 @@
 //! Passes the requests of another node's shipper on to the store, and their results back.
 
 use crate::context::{Archived, Context};
-use base::NodeId;
+use base::{NodeId, OrdMap};
 use env::wire::backup::BackupMessage;
-use std::collections::BTreeMap;
 
 /// The requests that this node executes for others.
 #[derive(Debug, Default)]
 pub(crate) struct Relay {
     /// The requesting node and its request id, by the id of this node's request to the store.
-    pending: BTreeMap<u64, (NodeId, u64)>,
+    pending: OrdMap<u64, (NodeId, u64)>,
 }
 
 impl Relay {

@@ -12,7 +12,7 @@ use crate::footprint::Footprint;
 use crate::format::{AvailableRange, MANIFEST, Manifest, Mark, Owner, Part, Segment, chunks_of, entries_of};
 use crate::inventory::{Point, StoredFull, StoredSegment};
 use base::codec::{Decode, Encode, Encoder};
-use base::{DatabaseId, Entry, GroupId, Index, NodeId, Term, UnixMillis};
+use base::{DatabaseId, Entry, GroupId, Index, NodeId, OrdSet, Term, UnixMillis};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::state::databases::Mode;
@@ -24,7 +24,6 @@ use shard::state_machine::cold::offline::OfflineCache;
 use shard::state_machine::crdt::CRDT_CHUNK;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use twophase::Decision;
 
@@ -67,7 +66,7 @@ pub trait Spool {
 pub struct LogReader {
     first_segment: u64,
     last: Vec<Index>,
-    names: BTreeSet<String>,
+    names: OrdSet<String>,
     /// The node whose available databases are in the full backup, and the backup's time.
     source: Option<NodeId>,
     since: UnixMillis,
@@ -88,7 +87,7 @@ impl LogReader {
         Self {
             first_segment: full.first_segment,
             last: manifest.mark.indexes.clone(),
-            names: BTreeSet::new(),
+            names: OrdSet::new(),
             source: manifest.available_from,
             since: manifest.mark.time,
             available: Vec::new(),
@@ -286,7 +285,7 @@ impl<'a> Restore<'a> {
             }
             Owner::Node(_) => return self.load(part, &mut footprint, emit).map(drop),
         };
-        let (mut unread, mut read) = (vec![group], BTreeSet::new());
+        let (mut unread, mut read) = (vec![group], OrdSet::new());
         while let Some(group) = unread.pop() {
             if read.insert(group) {
                 self.visit_log(group, &mut |entry| {

@@ -7,12 +7,11 @@
 
 use crate::context::{Archived, Context};
 use crate::format::plan_name;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdMap, OrdSet, Time};
 use catalog::backup::{BackupPlan, option};
 use env::api::ArchiveAction;
 use env::request::ReplyTicket;
 use env::wire::backup::BackupMessage;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How long the store and the members may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -22,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Checks {
     own: Option<Check>,
     /// The requesting node and its plan's id, by the id of this node's request to the store.
-    asked: BTreeMap<u64, (NodeId, u64)>,
+    asked: OrdMap<u64, (NodeId, u64)>,
 }
 
 #[derive(Debug)]
@@ -31,8 +30,8 @@ struct Check {
     plan: BackupPlan,
     /// The id of the request that stores the plan's object.
     put: u64,
-    awaited: BTreeSet<NodeId>,
-    errors: BTreeMap<NodeId, String>,
+    awaited: OrdSet<NodeId>,
+    errors: OrdMap<NodeId, String>,
     deadline: Time,
 }
 
@@ -47,7 +46,7 @@ impl Checks {
             return Err("another start is being checked".into());
         }
         let members = cx.raft.catalog().into_iter().flat_map(|catalog| catalog.active());
-        let awaited: BTreeSet<NodeId> = members.map(|(node, _)| node).collect();
+        let awaited: OrdSet<NodeId> = members.map(|(node, _)| node).collect();
         if let Some(node) = awaited.iter().find(|node| !cx.reaches(**node)) {
             return Err(format!(
                 "node {node} is down, and every node must reach the location: start it, or remove it"
@@ -58,7 +57,7 @@ impl Checks {
         }
         let put = cx.request(&plan.location, ArchiveAction::Create(plan_name(plan.id)));
         let deadline = cx.io.env.now() + TIMEOUT;
-        self.own = Some(Check { ticket, plan, put, awaited, errors: BTreeMap::new(), deadline });
+        self.own = Some(Check { ticket, plan, put, awaited, errors: OrdMap::new(), deadline });
         Ok(())
     }
 

@@ -6,13 +6,13 @@ use crate::context::Context;
 use crate::format::{Mark, Segment};
 use crate::participant::read_range;
 use base::codec::{Decode, Encode, Encoder};
-use base::{Duration, Entry, GroupId, Index, NodeId, Payload, Time, UnixMillis};
+use base::{Duration, Entry, GroupId, Index, NodeId, OrdMap, Payload, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::BackupChange;
 use catalog::command::CatalogCommand;
 use env::wire::backup::{BackupMessage, EntryRange};
 use shard::op::{BadBatch, BatchReader, Op};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Collecting stops at this many objects' worth of bytes. The replicas' backlogs hold the rest.
 const OBJECTS_MAX: usize = 8;
@@ -34,7 +34,7 @@ pub(crate) struct Tail {
     pub(crate) available: Option<AvailableLog>,
     marks: VecDeque<Mark>,
     /// When each node may be asked again.
-    fetch_at: BTreeMap<NodeId, Time>,
+    fetch_at: OrdMap<NodeId, Time>,
     /// When the groups without another reachable replica count their next miss.
     miss_at: Time,
 }
@@ -58,7 +58,7 @@ impl Tail {
     /// Begins to collect after `shipped`, the last stored entry of each group.
     pub(crate) fn new(shipped: &[Index]) -> Self {
         let logs = shipped.iter().copied().map(Log::after).collect();
-        Self { logs, available: None, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
+        Self { logs, available: None, marks: VecDeque::new(), fetch_at: OrdMap::new(), miss_at: Time::ZERO }
     }
 
     /// The last collected entry of each group.
@@ -110,7 +110,7 @@ impl Tail {
         if counts_misses {
             self.miss_at = now + FETCH_INTERVAL;
         }
-        let mut requests: BTreeMap<NodeId, Vec<EntryRange>> = BTreeMap::new();
+        let mut requests: OrdMap<NodeId, Vec<EntryRange>> = OrdMap::new();
         for group in (0..self.logs.len() as u32).map(GroupId) {
             let is_awaited = self.is_awaited(group);
             let log = &mut self.logs[group.0 as usize];

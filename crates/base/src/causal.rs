@@ -11,9 +11,9 @@
 //! context stops listing them. A retirement is itself a dot, of a reserved origin per node, so it is merged,
 //! compared and detected as missing like any other.
 
+use crate::OrdMap;
 use crate::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use crate::ids::NodeId;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ pub struct Dots {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     /// Sorted inclusive intervals per origin that neither overlap nor touch. Retired origins are absent.
-    seen: BTreeMap<Origin, Vec<(u64, u64)>>,
+    seen: OrdMap<Origin, Vec<(u64, u64)>>,
 }
 
 impl Context {
@@ -367,7 +367,7 @@ impl Encode for Context {
 /// Memory use is bounded by a small multiple of the input size.
 impl Decode for Context {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let mut seen = BTreeMap::new();
+        let mut seen = OrdMap::new();
         for _ in 0..from.u32()? {
             let origin = Origin::decode(from)?;
             if seen.last_key_value().is_some_and(|(last, _)| *last >= origin) {

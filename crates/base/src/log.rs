@@ -1,8 +1,8 @@
 //! Raft log types. The terminology follows the Raft paper (Ongaro and Ousterhout, "In Search of an
 //! Understandable Consensus Algorithm", 2014) and Ongaro's dissertation.
 
+use crate::OrdSet;
 use crate::ids::{NodeId, ReplicaId};
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -83,13 +83,13 @@ pub struct HardState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// The voters. In a joint configuration, the incoming voters.
-    pub voters: BTreeSet<ReplicaId>,
+    pub voters: OrdSet<ReplicaId>,
     /// While joint: the old voters, whose majority is needed too. Empty otherwise.
-    pub outgoing: BTreeSet<ReplicaId>,
+    pub outgoing: OrdSet<ReplicaId>,
     /// Replicas that receive the log but don't vote.
-    pub learners: BTreeSet<ReplicaId>,
+    pub learners: OrdSet<ReplicaId>,
     /// Outgoing voters who become learners when the joint configuration is left.
-    pub learners_next: BTreeSet<ReplicaId>,
+    pub learners_next: OrdSet<ReplicaId>,
     /// Whether the leader leaves the joint configuration by itself as soon as it is applied.
     pub auto_leave: bool,
 }
@@ -116,7 +116,7 @@ impl Membership {
     }
 
     /// All voters and learners.
-    pub fn members(&self) -> BTreeSet<ReplicaId> {
+    pub fn members(&self) -> OrdSet<ReplicaId> {
         let mut all = self.voters.clone();
         all.extend(&self.outgoing);
         all.extend(&self.learners);

@@ -4,9 +4,8 @@
 use crate::acl::User;
 use crate::jobs::Job;
 use crate::settings::{balance, replication};
-use base::{DatabaseId, DatabaseIndex, Index, NodeId, Term, UnixMillis};
+use base::{DatabaseId, DatabaseIndex, Index, NodeId, OrdMap, Term, UnixMillis};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// The settings that depend on a cluster's nodes. A restore leaves these settings unchanged.
 pub const PLACEMENT_SETTINGS: [&str; 6] = [
@@ -62,7 +61,7 @@ pub struct Location {
     /// A directory, or `s3://bucket/prefix`.
     pub url: String,
     /// The driver's options by name, such as the endpoint.
-    pub options: BTreeMap<String, String>,
+    pub options: OrdMap<String, String>,
 }
 
 impl Location {
@@ -248,7 +247,7 @@ pub enum BackupChange {
     /// kept.
     RestoreJob(DatabaseIndex, Box<Job>),
     /// Sets the settings and users of a backup, and ends the restore.
-    RestoreAccess(BTreeMap<String, String>, BTreeMap<Bytes, User>),
+    RestoreAccess(OrdMap<String, String>, OrdMap<Bytes, User>),
     /// Fails the jobs on the database at this index, whose keys a restore replaces.
     FailJobs(DatabaseIndex),
 }

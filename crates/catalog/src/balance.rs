@@ -8,8 +8,7 @@ use crate::command::CatalogCommand;
 use crate::settings::balance;
 use crate::state::moves::Move;
 use crate::state::{Catalog, setting};
-use base::{Duration, GroupId, NodeId, Slot};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Slot};
 use std::fmt;
 
 mod leaders;
@@ -60,17 +59,17 @@ impl Default for Thresholds {
 #[derive(Clone, Debug, Default)]
 pub struct Measurements {
     /// Every member that serves, and has no fault.
-    pub nodes: BTreeMap<NodeId, NodeLoad>,
+    pub nodes: OrdMap<NodeId, NodeLoad>,
     /// Every shard.
-    pub shards: BTreeMap<GroupId, ShardLoad>,
+    pub shards: OrdMap<GroupId, ShardLoad>,
     /// The key accesses per second in equal ranges of all slots.
     pub accesses: Vec<u64>,
     /// The replicas that have moved recently.
-    pub resting_replicas: BTreeSet<(GroupId, NodeId)>,
+    pub resting_replicas: OrdSet<(GroupId, NodeId)>,
     /// The shards whose leadership has moved recently.
-    pub resting_leaders: BTreeSet<GroupId>,
+    pub resting_leaders: OrdSet<GroupId>,
     /// The voters that are far from their group's quorum.
-    pub far_voters: BTreeSet<(GroupId, NodeId)>,
+    pub far_voters: OrdSet<(GroupId, NodeId)>,
     /// Whether all nodes together have used less than half the CPU that saturates a single node, for
     /// [`Thresholds::rest`].
     pub is_quiet: bool,

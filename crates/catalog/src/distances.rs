@@ -2,8 +2,7 @@
 //! (`docs/decisions/0057-distance.md`). The round trips are measurements, and no part of the catalog's state.
 
 use crate::state::placement::Placement;
-use base::{Duration, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{Duration, NodeId, OrdMap, OrdSet};
 
 /// A voter is far if its round trip to a quorum exceeds 1.5 times that of the best voter by more than this
 /// margin.
@@ -14,16 +13,16 @@ const DETOUR_GAIN_MIN: Duration = Duration::from_millis(5);
 
 /// Each member's round trips to the others, without queueing.
 #[derive(Clone, Debug, Default)]
-pub struct Distances(BTreeMap<NodeId, BTreeMap<NodeId, Duration>>);
+pub struct Distances(OrdMap<NodeId, OrdMap<NodeId, Duration>>);
 
 impl Distances {
     /// The round trips that a member has last reported.
-    pub fn of(&self, node: NodeId) -> Option<&BTreeMap<NodeId, Duration>> {
+    pub fn of(&self, node: NodeId) -> Option<&OrdMap<NodeId, Duration>> {
         self.0.get(&node)
     }
 
     /// Replaces a member's report, and returns whether the report has changed.
-    pub fn record(&mut self, node: NodeId, round_trips: BTreeMap<NodeId, Duration>) -> bool {
+    pub fn record(&mut self, node: NodeId, round_trips: OrdMap<NodeId, Duration>) -> bool {
         self.0.insert(node, round_trips).as_ref() != self.0.get(&node)
     }
 
@@ -39,7 +38,7 @@ impl Distances {
     }
 
     /// The member of `nodes` that reaches all the others soonest, if `origin` takes over twice as long.
-    pub fn clearly_nearer(&self, origin: NodeId, nodes: &BTreeSet<NodeId>) -> Option<NodeId> {
+    pub fn clearly_nearer(&self, origin: NodeId, nodes: &OrdSet<NodeId>) -> Option<NodeId> {
         let longest_from = |from: NodeId| {
             let mut others = nodes.iter().filter(|it| **it != from);
             others.try_fold(Duration::ZERO, |longest, to| Some(longest.max(self.between(from, *to)?)))

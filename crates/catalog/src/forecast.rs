@@ -4,9 +4,8 @@
 use crate::state::Catalog;
 use crate::state::databases::Mode;
 use crate::state::moves::{Constraints, Move};
-use base::{DatabaseIndex, GroupId, NodeId, Slot};
+use base::{DatabaseIndex, GroupId, NodeId, OrdMap, Slot};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// A node's capacity and contents.
 #[derive(Clone, Debug, Default)]
@@ -18,7 +17,7 @@ pub struct NodeCapacity {
     /// The size of the node's local and available databases, which no placement moves.
     pub local_bytes: u64,
     /// The size of each of the node's shard replicas.
-    pub held: BTreeMap<GroupId, u64>,
+    pub held: OrdMap<GroupId, u64>,
 }
 
 /// The data that a restore would add to one database.
@@ -29,7 +28,7 @@ pub struct Addition {
     /// The database's mode. The local mode names the node whose copy grows.
     pub mode: Mode,
     /// The memory that the new keys take, by their slots.
-    pub slot_bytes: BTreeMap<Slot, u64>,
+    pub slot_bytes: OrdMap<Slot, u64>,
 }
 
 base::codec!(Addition { database, mode, slot_bytes });
@@ -37,8 +36,8 @@ base::codec!(Addition { database, mode, slot_bytes });
 /// The predicted memory and disk use of all nodes under a placement.
 #[derive(Clone, Debug)]
 pub struct Forecast {
-    sizes: BTreeMap<GroupId, u64>,
-    nodes: BTreeMap<NodeId, Node>,
+    sizes: OrdMap<GroupId, u64>,
+    nodes: OrdMap<NodeId, Node>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,11 +51,7 @@ struct Node {
 
 impl Forecast {
     /// The forecast for shards of these sizes, on the nodes where `catalog` places them.
-    pub fn new(
-        catalog: &Catalog,
-        sizes: BTreeMap<GroupId, u64>,
-        nodes: BTreeMap<NodeId, NodeCapacity>,
-    ) -> Self {
+    pub fn new(catalog: &Catalog, sizes: OrdMap<GroupId, u64>, nodes: OrdMap<NodeId, NodeCapacity>) -> Self {
         let empty = |capacity: NodeCapacity| Node {
             planned_bytes: capacity.local_bytes,
             incoming_bytes: 0,
@@ -182,7 +177,7 @@ mod tests {
 
     #[test]
     fn addition_encoding_is_stable() {
-        let slot_bytes = BTreeMap::from([(Slot::new(258).unwrap(), 9)]);
+        let slot_bytes = OrdMap::from([(Slot::new(258).unwrap(), 9)]);
         let addition =
             Addition { database: Some(DatabaseIndex(5)), mode: Mode::Local(NodeId(3)), slot_bytes };
         let bytes = [1, 5, 0, 0, 0, 4, 3, 0, 0, 0, 1, 0, 0, 0, 2, 1, 9, 0, 0, 0, 0, 0, 0, 0];

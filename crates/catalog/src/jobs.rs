@@ -5,11 +5,10 @@
 
 use crate::state::scripts::LibraryRecord;
 use base::database::{Kind, ScanPosition};
-use base::{DatabaseId, GroupId, JobId, NodeId};
+use base::{DatabaseId, GroupId, JobId, NodeId, OrdMap};
 use bytes::Bytes;
 use command::glob;
 use script::Flags;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 mod codec;
@@ -108,9 +107,9 @@ pub struct Job {
     /// The revision of the job table at which the job's shards were last told to run or to stop.
     pub epoch: u64,
     /// The latest report of each shard.
-    pub reports: BTreeMap<GroupId, Report>,
+    pub reports: OrdMap<GroupId, Report>,
     /// The position of the key that each shard was last allowed to skip.
-    pub skips: BTreeMap<GroupId, ScanPosition>,
+    pub skips: OrdMap<GroupId, ScanPosition>,
     /// The number of permissions to skip a key that have been granted so far.
     pub skips_granted: u64,
     /// The first skipped keys.

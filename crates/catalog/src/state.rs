@@ -15,7 +15,7 @@ use crate::features::Feature;
 use crate::member::Addresses;
 use crate::settings::replication;
 use base::codec::Encode;
-use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, ReplicaId, invariant};
+use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, OrdMap, OrdSet, ReplicaId, invariant};
 use bytes::Bytes;
 use databases::{DATABASES, DatabaseRecord};
 use jobs::JobTable;
@@ -23,7 +23,6 @@ use placement::Placement;
 use placement::engines::Hosts;
 use routing::SlotMap;
 use scripts::ScriptStore;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use topology::Topology;
 
@@ -52,15 +51,15 @@ pub struct Catalog {
     hash_key: [u64; 2],
     slots: SlotMap,
     epoch: u64,
-    nodes: BTreeMap<NodeId, Member>,
+    nodes: OrdMap<NodeId, Member>,
     next_node: u32,
     next_generation: u32,
-    placement: BTreeMap<GroupId, Placement>,
-    databases: BTreeMap<DatabaseIndex, DatabaseRecord>,
+    placement: OrdMap<GroupId, Placement>,
+    databases: OrdMap<DatabaseIndex, DatabaseRecord>,
     next_database: u64,
-    settings: BTreeMap<String, String>,
+    settings: OrdMap<String, String>,
     version: u32,
-    users: BTreeMap<Bytes, User>,
+    users: OrdMap<Bytes, User>,
     users_epoch: u64,
     scripts: ScriptStore,
     jobs: JobTable,
@@ -68,7 +67,7 @@ pub struct Catalog {
     backup: Option<Box<ContinuousBackup>>,
     stopped_backup: Option<Box<StoppedBackup>>,
     /// The nodes that were allowed to stop and aren't back, each with the incarnation that asked to stop.
-    drains: BTreeMap<NodeId, u64>,
+    drains: OrdMap<NodeId, u64>,
     splits: Option<splits::Splits>,
     indexes: indexes::IndexTable,
     swaps: swaps::Swaps,
@@ -161,10 +160,10 @@ impl Catalog {
             hash_key,
             slots: SlotMap::even(1, initial.shards),
             epoch: 0,
-            nodes: BTreeMap::from([(NodeId(1), first_member)]),
+            nodes: OrdMap::from([(NodeId(1), first_member)]),
             next_node: 2,
             next_generation: 1,
-            placement: BTreeMap::new(),
+            placement: OrdMap::new(),
             databases: databases.collect(),
             next_database: u64::from(DATABASES) + 1,
             settings: settings.into_iter().map(|(key, value)| (key.to_string(), value)).collect(),
@@ -176,7 +175,7 @@ impl Catalog {
             topology: Topology::default(),
             backup: None,
             stopped_backup: None,
-            drains: BTreeMap::new(),
+            drains: OrdMap::new(),
             splits: None,
             indexes: Default::default(),
             swaps: Default::default(),
@@ -206,7 +205,7 @@ impl Catalog {
     }
 
     /// All current and former members.
-    pub fn nodes(&self) -> &BTreeMap<NodeId, Member> {
+    pub fn nodes(&self) -> &OrdMap<NodeId, Member> {
         &self.nodes
     }
 
@@ -221,7 +220,7 @@ impl Catalog {
     /// The grouping of engines into processes.
     pub fn hosts(&self) -> Hosts {
         let host_of = self.nodes.iter().filter_map(|(node, member)| Some((*node, member.host?))).collect();
-        let mut engines: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
+        let mut engines: OrdMap<NodeId, Vec<NodeId>> = OrdMap::new();
         for (node, _) in self.active() {
             engines.entry(self.host_of(node)).or_default().push(node);
         }
@@ -260,7 +259,7 @@ impl Catalog {
     }
 
     /// The desired replicas of every group, the meta group first.
-    pub fn placement(&self) -> &BTreeMap<GroupId, Placement> {
+    pub fn placement(&self) -> &OrdMap<GroupId, Placement> {
         &self.placement
     }
 
@@ -293,7 +292,7 @@ impl Catalog {
     }
 
     /// The cluster-wide settings.
-    pub fn settings(&self) -> &BTreeMap<String, String> {
+    pub fn settings(&self) -> &OrdMap<String, String> {
         &self.settings
     }
 
@@ -313,7 +312,7 @@ impl Catalog {
     }
 
     /// All users, by name.
-    pub fn users(&self) -> &BTreeMap<Bytes, User> {
+    pub fn users(&self) -> &OrdMap<Bytes, User> {
         &self.users
     }
 
@@ -377,7 +376,7 @@ impl Catalog {
     /// Returns the first violated invariant. Also used to validate states decoded from disk or from a peer.
     fn verify(&self) -> Result<(), &'static str> {
         let require = |holds: bool, name| if holds { Ok(()) } else { Err(name) };
-        let active: BTreeSet<NodeId> = self.active().map(|(id, _)| id).collect();
+        let active: OrdSet<NodeId> = self.active().map(|(id, _)| id).collect();
         require(!active.is_empty(), "a cluster has a member")?;
         require(
             self.nodes.keys().all(|id| (1..self.next_node).contains(&id.0)),
@@ -385,7 +384,7 @@ impl Catalog {
         )?;
         let is_sound = self.hosts().engines.iter().all(|(host, engines)| engines[0] == *host);
         require(is_sound, "a host is named by its first engine")?;
-        let groups: BTreeSet<GroupId> = self.slots.groups().into_iter().chain([GroupId::META]).collect();
+        let groups: OrdSet<GroupId> = self.slots.groups().into_iter().chain([GroupId::META]).collect();
         require(self.placement.keys().eq(groups.iter()), "every group is placed, and nothing else")?;
         let is_placed = |group| self.placement.contains_key(&group);
         require(
@@ -393,21 +392,20 @@ impl Catalog {
             "splits fit the shards",
         )?;
         for placement in self.placement.values() {
-            let mut nodes = BTreeSet::new();
+            let mut nodes = OrdSet::new();
             for replica in placement.all() {
                 require(active.contains(&replica.node), "copies are kept by members")?;
                 require(nodes.insert(replica.node), "a node keeps at most one copy of a group")?;
                 let allocated = (1..self.next_generation).contains(&replica.generation);
                 require(allocated, "generations are given out once")?;
             }
-            let hosts: BTreeSet<_> =
-                placement.replicas.iter().map(|voter| self.host_of(voter.node)).collect();
+            let hosts: OrdSet<_> = placement.replicas.iter().map(|voter| self.host_of(voter.node)).collect();
             require(hosts.len() == placement.replicas.len(), "a host has at most one vote in a group")?;
             require(placement.replicas.len() % 2 == 1, "voters are odd in number")?;
         }
         let everywhere = self.placement[&GroupId::META].all().count() == active.len();
         require(everywhere, "every node keeps a copy of meta")?;
-        let mut incarnations = BTreeSet::new();
+        let mut incarnations = OrdSet::new();
         for record in self.databases.values() {
             require(
                 (1..self.next_database).contains(&databases::number_of(record.id))
@@ -422,8 +420,8 @@ impl Catalog {
 }
 
 /// The users of a new cluster: only the unrestricted default user.
-fn initial_users() -> BTreeMap<Bytes, User> {
-    BTreeMap::from([(Bytes::from_static(DEFAULT), User::unrestricted())])
+fn initial_users() -> OrdMap<Bytes, User> {
+    OrdMap::from([(Bytes::from_static(DEFAULT), User::unrestricted())])
 }
 
 impl fmt::Debug for Catalog {

@@ -11,9 +11,8 @@ use crate::state::placement::Placement;
 use crate::state::splits::OpenSplit;
 use crate::state::swaps::Swaps;
 use base::database::ScanPosition;
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId, Slot};
+use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId, OrdMap, OrdSet, Slot};
 use routing::SlotMap;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The catalog data that every command needs, cached.
@@ -31,7 +30,7 @@ pub struct CatalogView {
     /// together.
     pub quorums: Vec<GroupId>,
     /// The desired replicas of every group.
-    pub placement: Arc<BTreeMap<GroupId, Placement>>,
+    pub placement: Arc<OrdMap<GroupId, Placement>>,
     /// The split in progress. The split's new shard is in no other field yet.
     pub split: Option<OpenSplit>,
     /// This node's local group.
@@ -136,7 +135,7 @@ pub fn databases_of(catalog: &Catalog, me: NodeId) -> Vec<Option<DatabaseId>> {
 
 /// See [`CatalogView::quorums`].
 pub fn quorums_of(catalog: &Catalog) -> Vec<GroupId> {
-    let mut firsts = BTreeMap::<BTreeSet<NodeId>, GroupId>::new();
+    let mut firsts = OrdMap::<OrdSet<NodeId>, GroupId>::new();
     let mut quorums = Vec::new();
     for (&group, placement) in catalog.placement() {
         // The local group leaves a gap in the ids.

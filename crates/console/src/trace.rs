@@ -8,8 +8,8 @@ pub(crate) use waterfall::render as waterfall;
 
 use crate::format;
 use crate::language::Language;
+use base::OrdMap;
 use resp::Frame;
-use std::collections::BTreeMap;
 
 /// A command's events, on the gateway's clock.
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ fn align(events: &mut [Event], gateway: u32) {
         replied_us: u64,
         remote: Vec<usize>,
     }
-    let mut groups = BTreeMap::<Option<u32>, Vec<Request>>::new();
+    let mut groups = OrdMap::<Option<u32>, Vec<Request>>::new();
     for (index, event) in events.iter().enumerate() {
         let requests = groups.entry(event.group).or_default();
         match (event.kind.as_str(), requests.last_mut()) {

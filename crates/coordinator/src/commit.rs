@@ -10,7 +10,7 @@
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use crate::split::{Merge, Replies};
-use base::{Core, GroupId, Outbox, Time};
+use base::{Core, GroupId, OrdMap, OrdSet, Outbox, Time};
 use batch::{BatchedTxn, Batches};
 use bytes::Bytes;
 use command::Spec;
@@ -26,7 +26,7 @@ use shard::errors::RequestError;
 use shard::lock_set;
 use shard::lock_set::CommitCondition;
 use shard::op::{Op, Transaction};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use twophase::coordinator::{Effect, Input};
 use twophase::{CoordinatorConfig, Part, PendingTxn};
 
@@ -50,15 +50,15 @@ pub(crate) struct Commits {
     contended: contention::ContendedKeys,
     config: CoordinatorConfig,
     effects: Outbox<Effect>,
-    pending: BTreeMap<u64, Commit>,
+    pending: OrdMap<u64, Commit>,
     /// The pending commits that have uploaded parts.
-    large: BTreeMap<u64, upload::LargeCommit>,
+    large: OrdMap<u64, upload::LargeCommit>,
     /// The pending reads that run at local followers, or that are delegated to another node.
-    reads: BTreeMap<u64, reads::Read>,
+    reads: OrdMap<u64, reads::Read>,
     apply_waits: Vec<ApplyWait>,
     last_id: u64,
     /// Shards that haven't yet reported their low watermark.
-    awaiting_handshake: BTreeSet<GroupId>,
+    awaiting_handshake: OrdSet<GroupId>,
 }
 
 #[derive(Debug)]
@@ -149,7 +149,7 @@ pub enum CommitOwner {
 
 /// The result of a commit: each shard's length-prefixed replies; `None` if a watched or read key changed and
 /// nothing was executed; or an error.
-pub(crate) type CommitResult = Result<Option<BTreeMap<GroupId, Bytes>>, RequestError>;
+pub(crate) type CommitResult = Result<Option<OrdMap<GroupId, Bytes>>, RequestError>;
 
 impl Commits {
     pub(crate) fn new(config: CoordinatorConfig) -> Self {
@@ -160,12 +160,12 @@ impl Commits {
             contended: Default::default(),
             config,
             effects: Outbox::new(),
-            pending: BTreeMap::new(),
-            large: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            pending: OrdMap::new(),
+            large: OrdMap::new(),
+            reads: OrdMap::new(),
             apply_waits: Vec::new(),
             last_id: 0,
-            awaiting_handshake: BTreeSet::new(),
+            awaiting_handshake: OrdSet::new(),
         }
     }
 
@@ -203,7 +203,7 @@ impl Coordinator {
         raft: &mut MultiRaft,
         owner: CommitOwner,
         since: Time,
-        parts: BTreeMap<GroupId, Transaction<'_>>,
+        parts: OrdMap<GroupId, Transaction<'_>>,
     ) {
         if parts.len() != 1 {
             return self.commit_two_phase(io, raft, owner, since, CommitCondition::Always, parts);
@@ -252,7 +252,7 @@ impl Coordinator {
         owner: CommitOwner,
         since: Time,
         condition: CommitCondition,
-        parts: BTreeMap<GroupId, Transaction<'_>>,
+        parts: OrdMap<GroupId, Transaction<'_>>,
     ) {
         let writes = parts.values().any(has_writes);
         let parts = if writes {
@@ -273,7 +273,7 @@ impl Coordinator {
         owner: CommitOwner,
         since: Time,
         (lock_id, condition): (u64, CommitCondition),
-        parts: BTreeMap<GroupId, Transaction<'_>>,
+        parts: OrdMap<GroupId, Transaction<'_>>,
     ) {
         let kind = CommitKind::TakeOver { lock_id, writes: parts.values().any(has_writes) };
         self.begin_two_phase(io, raft, owner, since, kind, write_parts(condition, parts));
@@ -288,7 +288,7 @@ impl Coordinator {
         owner: CommitOwner,
         since: Time,
         kind: CommitKind,
-        mut parts: BTreeMap<GroupId, Part>,
+        mut parts: OrdMap<GroupId, Part>,
     ) -> u64 {
         // FLUSHALL and FLUSHDB also wait until the local replicas have applied them. Otherwise a client that
         // enables tracking right after FLUSHALL would have its fresh cache invalidated.
@@ -468,10 +468,7 @@ impl Coordinator {
     }
 }
 
-fn write_parts(
-    condition: CommitCondition,
-    parts: BTreeMap<GroupId, Transaction<'_>>,
-) -> BTreeMap<GroupId, Part> {
+fn write_parts(condition: CommitCondition, parts: OrdMap<GroupId, Transaction<'_>>) -> OrdMap<GroupId, Part> {
     parts.into_iter().map(|(group, part)| (group, lock_set::write_part(condition, part))).collect()
 }
 
@@ -490,7 +487,7 @@ pub fn has_writes(transaction: &Transaction<'_>) -> bool {
 
 /// The replies of all parts, or `None` if any part failed its version checks. The first byte of each outcome
 /// is 1 on success.
-fn collect_replies(outcomes: impl IntoIterator<Item = (GroupId, Bytes)>) -> Option<BTreeMap<GroupId, Bytes>> {
+fn collect_replies(outcomes: impl IntoIterator<Item = (GroupId, Bytes)>) -> Option<OrdMap<GroupId, Bytes>> {
     let replies = |(group, outcome): (GroupId, Bytes)| {
         (outcome.first() == Some(&1)).then(|| (group, outcome.slice(1..)))
     };

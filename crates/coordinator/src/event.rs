@@ -6,7 +6,7 @@ use crate::commit::pipeline::Pipeline;
 use crate::commit::{CommitOwner, CommitResult, replies_of};
 use crate::optimistic::{OccOwner, QuestionId};
 use crate::split::Replies;
-use base::{GroupId, Time};
+use base::{GroupId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::api::ClientId;
 use resp::Protocol;
@@ -14,7 +14,6 @@ use shard::errors::RequestError;
 use shard::scripting::effects::ScriptEffects;
 use shard::scripting::step::StepResult;
 use shard::workspace::OwnedInvocation;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A result for the front end. Events must be handled in order.
 #[derive(Debug)]
@@ -26,14 +25,14 @@ pub enum Event {
         /// The scatter's id.
         scatter_id: u64,
         /// Each shard's length-prefixed replies, or an error.
-        result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+        result: Result<OrdMap<GroupId, Bytes>, RequestError>,
     },
     /// The cut of a search has ended.
     SearchCut {
         /// The search's id.
         search_id: u64,
         /// Each shard's length-prefixed reply to its pin, or an error.
-        result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+        result: Result<OrdMap<GroupId, Bytes>, RequestError>,
     },
     /// The request to freeze all shards has ended.
     Frozen {
@@ -61,9 +60,9 @@ pub enum Event {
         /// The client.
         client: ClientId,
         /// The keys that the scripts have read.
-        read: BTreeSet<Bytes>,
+        read: OrdSet<Bytes>,
         /// The keys that the scripts have written.
-        written: BTreeSet<Bytes>,
+        written: OrdSet<Bytes>,
     },
     /// A script needs the reply to INFO or PUBSUB, or the number of receivers for a PUBLISH.
     Question {

@@ -13,7 +13,7 @@
 
 use crate::coordinator::Coordinator;
 use base::codec::Encode;
-use base::{Duration, GroupId, JobId, Time};
+use base::{Duration, GroupId, JobId, OrdMap, Time};
 use catalog::command::CatalogCommand;
 use catalog::jobs::{Job, JobChange, Phase};
 use env::request::Waiter;
@@ -24,7 +24,6 @@ use result::{Finisher, Fold};
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::jobs::{JobFences, ShardJob};
-use std::collections::BTreeMap;
 use task::{Page, ShardTask};
 
 mod pace;
@@ -47,13 +46,13 @@ type TaskId = (JobId, GroupId);
 #[derive(Debug, Default)]
 pub(crate) struct JobRunner {
     /// The jobs that haven't ended, on the shards that this node leads.
-    tasks: BTreeMap<TaskId, ShardTask>,
+    tasks: OrdMap<TaskId, ShardTask>,
     /// The task that has started the latest page. Tasks take turns.
     last_started: TaskId,
     /// When a job that yields to clients last started a page.
     last_yielding_page: Time,
     /// The pages in flight, by transaction id.
-    pages: BTreeMap<u64, Page>,
+    pages: OrdMap<u64, Page>,
     /// The pages that have ended since the last poll, by transaction id, with their results.
     ended: Vec<(u64, Result<(), RequestError>)>,
     /// The running call of COMBINE that folds a shard's accumulator.
@@ -61,7 +60,7 @@ pub(crate) struct JobRunner {
     /// The result that is being computed.
     finisher: Option<Finisher>,
     /// The revision whose fences were last proposed in each group, and when.
-    proposed_fences: BTreeMap<GroupId, (u64, Time)>,
+    proposed_fences: OrdMap<GroupId, (u64, Time)>,
     /// Whether this node has clients.
     load: Load,
     /// When the progress was last reported.

@@ -11,7 +11,7 @@ use crate::coordinator::Coordinator;
 use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
 use base::meter::check_request_bytes;
-use base::{DatabaseId, GroupId, NodeId, Slot, Time};
+use base::{DatabaseId, GroupId, NodeId, OrdMap, Slot, Time};
 use bytes::Bytes;
 use env::request::ReplyTicket;
 use env::wire::PeerMessage;
@@ -23,7 +23,6 @@ use resp::Protocol;
 use script::CallMode;
 use shard::errors::RequestError;
 use shard::scripting::execute::Execution;
-use std::collections::BTreeMap;
 
 mod pages;
 
@@ -45,11 +44,11 @@ pub(crate) fn check_room_for_results(
 #[derive(Debug, Default)]
 pub(crate) struct MapReduce {
     /// Calls that this node coordinates.
-    calls: BTreeMap<u64, Call>,
+    calls: OrdMap<u64, Call>,
     /// Pages that this node processes as a shard's leader.
-    pages: BTreeMap<u64, PageTask>,
+    pages: OrdMap<u64, PageTask>,
     /// Running merge functions: the call id and start time, by script task id.
-    merging: BTreeMap<u64, (u64, Time)>,
+    merging: OrdMap<u64, (u64, Time)>,
     /// Results of pages that this node requested from itself.
     local_results: Vec<(PageId, PageResult)>,
     last_id: u64,
@@ -79,9 +78,9 @@ pub struct MapReduceCall {
 struct Call {
     request: MapReduceCall,
     /// The ranges of slots that have pages left, by the shard that had them when the call began.
-    shards: BTreeMap<GroupId, ShardProgress>,
+    shards: OrdMap<GroupId, ShardProgress>,
     /// The map function's results, by page.
-    results: BTreeMap<ScanPosition, Bytes>,
+    results: OrdMap<ScanPosition, Bytes>,
     bytes: usize,
 }
 
@@ -125,7 +124,7 @@ impl Coordinator {
         };
         let shards = raft.view().slots_of(request.database).ranges().map(begin).collect();
         let id = self.map_reduce.next_id();
-        self.map_reduce.calls.insert(id, Call { request, shards, results: BTreeMap::new(), bytes: 0 });
+        self.map_reduce.calls.insert(id, Call { request, shards, results: OrdMap::new(), bytes: 0 });
         self.request_pages(io, raft, id);
     }
 

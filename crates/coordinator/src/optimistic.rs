@@ -52,7 +52,7 @@
 //! | `blocking` | withdraws attempts of blocking commands |
 
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, GroupId, Revision, Time};
+use base::{DatabaseId, GroupId, OrdMap, OrdSet, Revision, Time};
 use batch::BatchQueues;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
@@ -67,7 +67,7 @@ use multiraft::MultiRaft;
 use shard::op::RequestId;
 use shard::scripting::step::CallGuard;
 use shard::workspace::{FieldChecks, Layout, OwnedInvocation};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use step_queue::{Requests, StepQueues};
 use txn::OccTxn;
@@ -133,7 +133,7 @@ pub struct Plan {
     pub can_batch: bool,
     /// The guards of the request's scripts, by the scripts' positions in `requests`. Guards stay on this
     /// node, so a request with guards can't be batched.
-    pub guards: BTreeMap<usize, Arc<dyn CallGuard>>,
+    pub guards: OrdMap<usize, Arc<dyn CallGuard>>,
     /// A receipt that the given shard records if the request commits, even without writes. A request with a
     /// receipt can't be batched.
     pub receipt: Option<(GroupId, RequestId)>,
@@ -156,11 +156,11 @@ pub(crate) struct OccTable {
     step_queues: StepQueues,
     forwards: Forwards,
     /// The highest sequence that each gateway's current incarnation has forwarded here.
-    received: BTreeMap<base::NodeId, (u64, u64)>,
+    received: OrdMap<base::NodeId, (u64, u64)>,
     batch_queues: BatchQueues,
-    txns: BTreeMap<u64, OccTxn>,
+    txns: OrdMap<u64, OccTxn>,
     /// The ids of the transactions that are pages of jobs.
-    pages: BTreeSet<u64>,
+    pages: OrdSet<u64>,
     last_id: u64,
     key_queues: KeyQueues,
     memory_queues: memory_queue::MemoryQueues,
@@ -171,7 +171,7 @@ pub(crate) struct OccTable {
     flush_began: (Time, u64),
     /// The next free microsecond for TIME in scripts. Scripts have only been given earlier values.
     next_script_micros: u64,
-    backoffs: BTreeSet<(Time, u64)>,
+    backoffs: OrdSet<(Time, u64)>,
     /// Until this time, short pipelines with scripts are divided without first being tried as a whole.
     divides_until: Time,
 }

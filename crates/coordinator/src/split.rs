@@ -2,8 +2,8 @@
 //! its own keys, atomically with the others. `merge` combines the shards' replies into one, for these and all
 //! other multi-shard commands.
 
-use base::GroupId;
 use base::database::ScanPosition;
+use base::{GroupId, OrdMap};
 use bytes::Bytes;
 use command::{Spec, id};
 use resp::{Protocol, Writer};
@@ -12,7 +12,6 @@ use shard::errors::UNKNOWN_REPLY;
 use shard::lock_set::CommitCondition;
 use shard::op::{Args, Invocation, Transaction};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 
 /// A command, split by shard.
 #[derive(Debug)]
@@ -129,7 +128,7 @@ impl<'a> Split<'a> {
     pub fn add_to<'b>(
         &'b self,
         invocation: &Invocation<'_>,
-        transactions: &mut BTreeMap<GroupId, Transaction<'b>>,
+        transactions: &mut OrdMap<GroupId, Transaction<'b>>,
     ) {
         for (group, part) in self.parts(invocation) {
             transactions.entry(group).or_default().commands.push(part);
@@ -139,7 +138,7 @@ impl<'a> Split<'a> {
 
 impl<'a> Replies<'a> {
     /// A cursor at the first reply of each shard.
-    pub fn of(parts: &'a BTreeMap<GroupId, Bytes>) -> Self {
+    pub fn of(parts: &'a OrdMap<GroupId, Bytes>) -> Self {
         Self(parts.iter().map(|(group, bytes)| (*group, &bytes[..])).collect())
     }
 
@@ -152,7 +151,7 @@ impl<'a> Replies<'a> {
     }
 
     /// A copy of the replies that are left.
-    pub fn to_parts(&self) -> BTreeMap<GroupId, Bytes> {
+    pub fn to_parts(&self) -> OrdMap<GroupId, Bytes> {
         self.0.iter().map(|(group, rest)| (*group, Bytes::copy_from_slice(rest))).collect()
     }
 

@@ -13,9 +13,8 @@ use crate::stats::Counters;
 use crate::trace::Tracer;
 use crate::wal::sync_policy::SyncPolicy;
 use crate::wal::{DiskQueue, DiskRead, DiskWrite};
-use base::{Duration, GroupId, NodeId, Outbox, ReplicaId, Rng, SessionId, Time, UnixMillis};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Outbox, ReplicaId, Rng, SessionId, Time, UnixMillis};
 use shard::state_machine::WallClock;
-use std::collections::{BTreeMap, BTreeSet};
 use storage::{Op as DiskOp, Token};
 
 mod access;
@@ -55,7 +54,7 @@ pub struct Env {
     /// Effects queued for the driver.
     pub(crate) effects: Vec<Effect>,
     /// The other members.
-    pub(crate) peers: BTreeMap<NodeId, Peer>,
+    pub(crate) peers: OrdMap<NodeId, Peer>,
     /// Members that others reach, while their link to this node fails in at least one direction.
     pub(crate) partitioned: Vec<NodeId>,
     /// This node's own faults.
@@ -67,9 +66,9 @@ pub struct Env {
     /// The Raft tokens to report as persisted when the next disk write completes.
     pub(crate) persist_tokens: Vec<(GroupId, ReplicaId, u64)>,
     /// The completion targets of pending disk writes.
-    pub(crate) disk_writes: BTreeMap<Token, DiskWrite>,
+    pub(crate) disk_writes: OrdMap<Token, DiskWrite>,
     /// The purposes of pending disk reads.
-    pub(crate) disk_reads: BTreeMap<Token, DiskRead>,
+    pub(crate) disk_reads: OrdMap<Token, DiskRead>,
     /// The queue of disk writes, and whether the disk is full.
     pub(crate) disk: DiskQueue,
     /// Decides which writes are synced.
@@ -93,7 +92,7 @@ pub struct Env {
     pub(crate) isolated: bool,
     pub(crate) delay: crate::peer::delay::LinkDelay,
     /// The peers whose messages are dropped on arrival (DEBUG DROP).
-    pub(crate) dropped_peers: BTreeSet<NodeId>,
+    pub(crate) dropped_peers: OrdSet<NodeId>,
     /// Notable changes that the front end hasn't taken yet.
     pub(crate) events: Vec<NodeEvent>,
 }
@@ -113,15 +112,15 @@ impl Env {
             clock: WallClock::new(now, wall),
             rng,
             effects: Vec::new(),
-            peers: BTreeMap::new(),
+            peers: OrdMap::new(),
             partitioned: Vec::new(),
             faults: Vec::new(),
             has_constrained_peer: false,
             disk_ops: Vec::new(),
             fsync: SyncPolicy::default(),
             persist_tokens: Vec::new(),
-            disk_writes: BTreeMap::new(),
-            disk_reads: BTreeMap::new(),
+            disk_writes: OrdMap::new(),
+            disk_reads: OrdMap::new(),
             disk: DiskQueue::default(),
             next_token: 0,
             tracer: Tracer::new(session.node),
@@ -134,7 +133,7 @@ impl Env {
             local_clock: Default::default(),
             isolated: false,
             delay: Default::default(),
-            dropped_peers: BTreeSet::new(),
+            dropped_peers: OrdSet::new(),
             events: Vec::new(),
             config,
         }

@@ -9,10 +9,10 @@ use crate::wire::heartbeats::{BATCH_MAX, RaftHeartbeats};
 use crate::wire::{PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use base::codec::{Encode, Encoder};
 use base::meter::Allowance;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdSet, Time};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 pub(crate) mod delay;
 pub mod flow;
@@ -535,7 +535,7 @@ impl Env {
             return;
         }
         let witnessed =
-            BTreeSet::from_iter(self.active_peers().flat_map(|it| &self.peers[&it].active_peers).copied());
+            OrdSet::from_iter(self.active_peers().flat_map(|it| &self.peers[&it].active_peers).copied());
         for (node, peer) in &mut self.peers {
             peer.witnessed_since = witnessed.contains(node).then(|| peer.witnessed_since.unwrap_or(self.now));
         }

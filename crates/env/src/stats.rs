@@ -44,7 +44,7 @@ pub struct Counters {
     /// The counters of the value cache.
     pub values: crate::value_cache::ValueCounters,
     /// Error replies, by error code.
-    pub errors: std::collections::BTreeMap<String, u64>,
+    pub errors: base::OrdMap<String, u64>,
     /// ACL denials by reason: authentication, command, key, channel.
     pub access_denied: [u64; 4],
     /// Bytes received from clients.

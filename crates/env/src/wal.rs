@@ -9,10 +9,9 @@ use crate::api::Effect;
 use crate::environment::Env;
 use crate::request::ReplyTicket;
 use crate::wire::ChunkId;
-use base::{Duration, GroupId, Index, NodeId, ReplicaId, Time};
+use base::{Duration, GroupId, Index, NodeId, OrdMap, ReplicaId, Time};
 use group_commit::GroupCommit;
 use shard::errors::RequestError;
-use std::collections::BTreeMap;
 use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
 
 mod backlog;
@@ -162,7 +161,7 @@ impl Env {
 #[derive(Debug, Default)]
 pub struct DiskQueue {
     /// Writes in flight, or held back while the disk is full.
-    pending: BTreeMap<Token, Pending>,
+    pending: OrdMap<Token, Pending>,
     /// A write found the disk full, and later writes are held back.
     blocked: bool,
     /// The blocked write can't be dropped, unlike a snapshot chunk.

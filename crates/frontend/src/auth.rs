@@ -10,6 +10,7 @@
 use crate::connection::Connections;
 use crate::connection::info::describe_client;
 use crate::frontend::Frontend;
+use base::OrdMap;
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::acl::permissions::{Access, Denied};
@@ -19,7 +20,6 @@ use env::api::ClientId;
 use env::request::ConnectionId;
 use env::wire::broadcast::Kind;
 use log::{Context, Denial, Reason};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) mod audit;
@@ -35,13 +35,13 @@ pub(crate) const PROTECTED_MODE_ERROR: &str = "-DENIED Sihai is running in prote
 pub(crate) struct Users {
     /// The catalog's users epoch at compilation; `None` until the catalog is known.
     epoch: Option<u64>,
-    all: BTreeMap<Bytes, Arc<Access>>,
+    all: OrdMap<Bytes, Arc<Access>>,
     default: Arc<Access>,
 }
 
 impl Users {
     pub(crate) fn unknown() -> Self {
-        Self { epoch: None, all: BTreeMap::new(), default: Arc::new(Access::nobody()) }
+        Self { epoch: None, all: OrdMap::new(), default: Arc::new(Access::nobody()) }
     }
 
     /// Compiles the catalog's users, unless they are current. Returns whether the users were replaced.
@@ -55,7 +55,7 @@ impl Users {
             let access = same.cloned().unwrap_or_else(|| Arc::new(Access::new(name.clone(), user.clone())));
             (name.clone(), access)
         };
-        let all: BTreeMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
+        let all: OrdMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
         let Some(default) = all.get(DEFAULT).cloned() else { return false };
         *self = Self { epoch: Some(meta.users_epoch()), all, default };
         true

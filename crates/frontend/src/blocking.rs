@@ -19,7 +19,7 @@ use crate::diagnostics::slowlog::{SlowLog, is_slow};
 use crate::pubsub::Subscriptions;
 use crate::swap::Swaps;
 use crate::tracking::{Invalidator, TrackingTable};
-use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Time, UnixMillis};
+use base::{DatabaseId, DatabaseIndex, Duration, GroupId, OrdMap, OrdSet, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Spec, id};
 use coordinator::Coordinator;
@@ -38,7 +38,7 @@ use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{Invocation, Op, args_of};
 use shard::wait::{WaitToken, awaited_keys};
 use shard::workspace::OwnedInvocation;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use waiting::Waiting;
 
 mod registration;
@@ -51,18 +51,18 @@ mod waiting;
 /// The blocked commands of this node's clients.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
-    commands: BTreeMap<u64, BlockedCommand>,
-    by_client: BTreeMap<ClientId, u64>,
+    commands: OrdMap<u64, BlockedCommand>,
+    by_client: OrdMap<ClientId, u64>,
     /// The popped elements that are being put back. Their ids come from the same counter as in `commands`.
-    requeues: BTreeMap<u64, Requeue>,
+    requeues: OrdMap<u64, Requeue>,
     /// The commands that timed out most recently, for wake-ups that were already in flight.
     timed_out: VecDeque<(u64, BlockedCommand)>,
     /// The commands that each tick visits: those with an attempt in flight, or without a registration.
-    busy: BTreeSet<u64>,
+    busy: OrdSet<u64>,
     /// The commands that are retried periodically: the next time, and the interval.
-    periodic: BTreeMap<u64, (Time, Duration)>,
+    periodic: OrdMap<u64, (Time, Duration)>,
     waiting: Waiting,
-    groups: BTreeMap<GroupId, GroupWaits>,
+    groups: OrdMap<GroupId, GroupWaits>,
     next: u64,
 }
 

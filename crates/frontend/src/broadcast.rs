@@ -10,7 +10,7 @@
 use crate::connection::Connections;
 use crate::frontend::Frontend;
 use crate::pubsub::is_message;
-use base::{Duration, Index, NodeId, Time};
+use base::{Duration, Index, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use coordinator::optimistic::QuestionId;
 use env::Env;
@@ -19,8 +19,6 @@ use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How long to wait for the other nodes' responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,9 +30,9 @@ const SCRIPT_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Broadcasts in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
-    pending: BTreeMap<u64, PendingBroadcast>,
+    pending: OrdMap<u64, PendingBroadcast>,
     next: u64,
-    partial: BTreeMap<u64, PartialReply>,
+    partial: OrdMap<u64, PartialReply>,
     /// Peers' `CatalogApplied` requests that wait for the local catalog: index, sender, request id and
     /// arrival time.
     deferred: Vec<(Index, NodeId, u64, Time)>,
@@ -43,7 +41,7 @@ pub(crate) struct Broadcasts {
 #[derive(Debug)]
 struct PendingBroadcast {
     reply: PendingReply,
-    waits_for: BTreeSet<NodeId>,
+    waits_for: OrdSet<NodeId>,
     until: Time,
 }
 
@@ -79,11 +77,11 @@ struct PartialReply {
 
 impl Broadcasts {
     fn fill_partial_reply(&mut self, connections: &mut Connections, id: u64, nth: usize, count: Vec<u8>) {
-        let Entry::Occupied(mut entry) = self.partial.entry(id) else { return };
-        let partial = entry.get_mut();
+        let Some(partial) = self.partial.get_mut(&id) else { return };
         (partial.counts[nth].1, partial.missing) = (count, partial.missing - 1);
-        if partial.missing == 0 {
-            let PartialReply { ticket, rest, counts, .. } = entry.remove();
+        if partial.missing == 0
+            && let Some(PartialReply { ticket, rest, counts, .. }) = self.partial.remove(&id)
+        {
             let (mut reply, mut copied) = (Vec::new(), 0);
             for (position, count) in counts {
                 reply.extend_from_slice(&rest[std::mem::replace(&mut copied, position)..position]);
@@ -178,7 +176,7 @@ impl Frontend<'_> {
     fn await_peers(&mut self, request: BroadcastRequest, reply: PendingReply) {
         let linked = self.env.peers().iter().filter(|(_, peer)| peer.is_up()).map(|(node, _)| *node);
         // A silent node will fetch the message later, so the publisher needn't wait for that node.
-        let waits_for: BTreeSet<NodeId> = match is_message(&request) {
+        let waits_for: OrdSet<NodeId> = match is_message(&request) {
             true => self.env.active_peers().collect(),
             false => linked.collect(),
         };

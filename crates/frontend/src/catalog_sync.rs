@@ -14,7 +14,7 @@ use crate::frontend::Frontend;
 use crate::indexes::{INDEX_UNCONFIRMED, knows_index};
 use crate::scripts::map_reduce::is_map_reduce;
 use crate::swap::Swaps;
-use base::{GroupId, Index, Revision, Time};
+use base::{GroupId, Index, OrdMap, Revision, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use command::spec::Group;
@@ -27,7 +27,6 @@ use multiraft::MultiRaft;
 use script::Sha;
 use shard::errors::RequestError;
 use shard::op::{Op, Transaction, Watched, args_of};
-use std::collections::BTreeMap;
 
 const CATALOG_LAGS: &str =
     "TRYAGAIN not executed: this node's catalog lags behind its cluster's; use another node";
@@ -38,7 +37,7 @@ const PROBE_KEYS: u16 = 1_000;
 /// The clients whose command waits for a catalog read barrier.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogSyncs {
-    clients: BTreeMap<ClientId, CatalogSync>,
+    clients: OrdMap<ClientId, CatalogSync>,
 }
 
 impl CatalogSyncs {

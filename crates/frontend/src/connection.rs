@@ -8,7 +8,7 @@
 use crate::diagnostics::command_stats::CommandStats;
 use crate::diagnostics::traffic::Traffic;
 use admission::Admission;
-use base::{GroupId, Time};
+use base::{GroupId, OrdMap, OrdSet, Time};
 use catalog::acl::permissions::Access;
 use command::Spec;
 use env::ReplySink;
@@ -20,7 +20,6 @@ use shard::error_counts::count_error;
 use shard::errors::RequestError;
 use shard::state_machine::WallClock;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 mod admission;
@@ -88,15 +87,15 @@ pub struct Connections {
     /// Indexed by `ConnectionId`.
     clients: Vec<Option<Box<Client>>>,
     free: Vec<ConnectionId>,
-    by_id: BTreeMap<ClientId, ConnectionId>,
+    by_id: OrdMap<ClientId, ConnectionId>,
     dirty: Vec<ConnectionId>,
     /// Suspended or throttled clients that may be able to resume.
     resumable: Vec<ConnectionId>,
     /// The clients whose request was rejected for lack of memory, and is pausing before its next attempt.
-    backing_off: BTreeSet<ClientId>,
+    backing_off: OrdSet<ClientId>,
     spare: Vec<u8>,
     /// The number of error replies, by error name.
-    errors: BTreeMap<String, u64>,
+    errors: OrdMap<String, u64>,
     /// Call counts and latencies per command.
     stats: CommandStats,
     /// Large commands and hot keys.
@@ -109,7 +108,7 @@ pub struct Connections {
     /// Converts `now` to wall time.
     clock: WallClock,
     /// Clients whose output exceeds the soft limit of `client-output-buffer-limit`.
-    over_soft: BTreeSet<ConnectionId>,
+    over_soft: OrdSet<ConnectionId>,
     /// The pub/sub messages whose buffers several clients share. Each is kept until all have sent it.
     shared_messages: Vec<bytes::Bytes>,
     memory: capped_memory::ClientMemory,
@@ -532,12 +531,12 @@ impl Connections {
     }
 
     /// The number of error replies, by error name.
-    pub(crate) fn errors(&self) -> &BTreeMap<String, u64> {
+    pub(crate) fn errors(&self) -> &OrdMap<String, u64> {
         &self.errors
     }
 
     /// The number of error replies by error name, mutable.
-    pub(crate) fn errors_mut(&mut self) -> &mut BTreeMap<String, u64> {
+    pub(crate) fn errors_mut(&mut self) -> &mut OrdMap<String, u64> {
         &mut self.errors
     }
 

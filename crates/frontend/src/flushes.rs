@@ -11,7 +11,7 @@ use crate::catalog_change::{CatalogChanger, CatalogChanges};
 use crate::connection::Connections;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::indexes::{index_table, may_have_indexes};
-use base::{DatabaseId, Duration, GroupId, Time};
+use base::{DatabaseId, Duration, GroupId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::databases::is_consistent;
@@ -21,7 +21,6 @@ use env::Env;
 use env::request::{ReplyTicket, Waiter};
 use multiraft::MultiRaft;
 use shard::state_machine::flush_marks::{FlushMark, shard_of_marks};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a running gateway has to drop a flush's indexes before the shard's leader does, and the interval
 /// of the leader's retries. The leader must wait because an EXEC may still use an index before its flush.
@@ -33,7 +32,7 @@ pub(crate) struct Flushes {
     /// The flush commands whose shards haven't replied yet, each with the database that it was routed to.
     submitted: Vec<(ReplyTicket, DatabaseId)>,
     /// The ids of the marked indexes that the catalog still has, each with the next time to drop it.
-    leftovers: BTreeMap<u64, Time>,
+    leftovers: OrdMap<u64, Time>,
 }
 
 impl Flushes {
@@ -68,12 +67,7 @@ impl Flusher<'_> {
     /// Replies to an optimistic request that has committed. If its scripts have `flushed` databases, their
     /// indexes are dropped first.
     #[inline]
-    pub(crate) fn reply_executed(
-        &mut self,
-        ticket: ReplyTicket,
-        reply: &[u8],
-        flushed: &BTreeSet<DatabaseId>,
-    ) {
+    pub(crate) fn reply_executed(&mut self, ticket: ReplyTicket, reply: &[u8], flushed: &OrdSet<DatabaseId>) {
         self.connections.prevent_reroute(ticket, reply);
         match indexes_flushed_by_script(self.env, self.raft, flushed) {
             Some(change) => {
@@ -137,7 +131,7 @@ pub(crate) fn indexes_flushed_by(
 pub(crate) fn indexes_flushed_by_script(
     env: &Env,
     raft: &MultiRaft,
-    flushed: &BTreeSet<DatabaseId>,
+    flushed: &OrdSet<DatabaseId>,
 ) -> Option<IndexChange> {
     if flushed.is_empty() {
         return None;
@@ -150,7 +144,7 @@ pub(crate) fn indexes_flushed_by_script(
 fn marked_indexes(raft: &MultiRaft) -> Vec<(u64, FlushMark)> {
     let leader = raft.replica(shard_of_marks(&raft.view().slots)).filter(|it| it.is_serving());
     let Some((leader, table)) = leader.zip(index_table(raft).ok()) else { return Vec::new() };
-    let marks = BTreeMap::from_iter(leader.machine().flush_marks().map(|mark| (mark.database, *mark)));
+    let marks = OrdMap::from_iter(leader.machine().flush_marks().map(|mark| (mark.database, *mark)));
     let marked = table.all().filter_map(|(database, _, record)| Some((record.id, *marks.get(&database)?)));
     marked.filter(|(index, mark)| *index <= mark.last_index).collect()
 }

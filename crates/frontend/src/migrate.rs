@@ -9,7 +9,7 @@ use crate::databases::own_invocation;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::operation_ids::OperationIds;
 use crate::swap::Swaps;
-use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, OrdMap, OrdSet, Revision};
 use bytes::Bytes;
 use command::Spec;
 use command::families::migrate::Migrate;
@@ -21,7 +21,6 @@ use multiraft::MultiRaft;
 use resp::{Frame, Protocol, Writer};
 use shard::errors::RequestError;
 use shard::op::{Op, Transaction, Watched, args_of, encode_op};
-use std::collections::{BTreeMap, BTreeSet};
 
 #[cfg(test)]
 mod tests;
@@ -35,7 +34,7 @@ const MIGRATIONS_MAX: usize = 16;
 /// The MIGRATE commands in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Migrations {
-    active: BTreeMap<u64, Migration>,
+    active: OrdMap<u64, Migration>,
 }
 
 /// A MIGRATE in progress.
@@ -248,7 +247,7 @@ impl Migrator<'_> {
             ));
         }
         // A key that is named twice is moved once.
-        let mut named = BTreeSet::new();
+        let mut named = OrdSet::new();
         let keys: Vec<MigratingKey> = args[migrate.keys.clone()]
             .iter()
             .filter(|key| named.insert(**key))
@@ -284,7 +283,7 @@ impl Migrator<'_> {
     fn read_keys(&mut self, id: u64) {
         let Some(migration) = self.migrations.active.get_mut(&id) else { return };
         let (stage, database) = (migration.stage, (migration.database, migration.epoch));
-        let mut groups: BTreeMap<GroupId, Vec<Bytes>> = BTreeMap::new();
+        let mut groups: OrdMap<GroupId, Vec<Bytes>> = OrdMap::new();
         for entry in &migration.keys {
             groups.entry(entry.group).or_default().push(entry.key.clone());
         }

@@ -7,7 +7,7 @@ use crate::connection::oversized::NO_ROOM;
 use crate::connection::reply::Reply;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::frontend::Frontend;
-use base::Time;
+use base::{OrdMap, Time};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::{JobChange, JobSpec};
@@ -21,7 +21,7 @@ use multiraft::MultiRaft;
 use script::{Library, Sha};
 use shard::errors::{OUT_OF_MEMORY, RequestError};
 use shard::scripting::{ScriptTask, Work};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,7 +33,7 @@ mod questions;
 /// SCRIPT LOAD, FUNCTION LOAD and FUNCTION RESTORE tasks at the driver.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptLoads {
-    pending: BTreeMap<u64, PendingLoad>,
+    pending: OrdMap<u64, PendingLoad>,
     last_id: u64,
     /// The tasks that the driver hasn't received yet. Under a memory cap, the driver gets one task at a time,
     /// because each may use a request's whole allowance. The waiting sources may fill half of the request

@@ -11,14 +11,13 @@
 use crate::catalog_change::CatalogChanges;
 use crate::connection::{Client, Connections};
 use crate::frontend::Frontend;
-use base::{Time, slot_of};
+use base::{OrdMap, Time, slot_of};
 use catalog::state::splits::OpenSplit;
 use command::{Scope, Spec, id};
 use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
-use std::collections::BTreeMap;
 
 /// The commands that wait for a split.
 #[derive(Debug, Default)]
@@ -26,7 +25,7 @@ pub(crate) struct SplitHold {
     /// The split, and the time at which the hold ends even if the split isn't finished.
     split: Option<(OpenSplit, Time)>,
     /// The held clients, each with the time at which its command proceeds in any case.
-    held: BTreeMap<ClientId, Time>,
+    held: OrdMap<ClientId, Time>,
     /// The clients with commands pending from before the hold, each with its last such sequence number.
     draining: Vec<(ClientId, u64)>,
 }

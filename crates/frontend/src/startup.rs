@@ -12,7 +12,7 @@
 
 use crate::connection::{Client, Connections};
 use crate::frontend::{Frontend, FrontendState};
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdMap, Time};
 use catalog::acl::password::PasswordDigest;
 use catalog::settings::upgrade::VERSION_HOLD;
 use command::spec::Group;
@@ -21,7 +21,6 @@ use env::api::{ClientId, Level};
 use env::request::ConnectionId;
 use env::{Env, Io};
 use multiraft::MultiRaft;
-use std::collections::BTreeMap;
 
 /// How long a starting node holds a command that sets up a connection. Then it closes the connection.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,7 +54,7 @@ pub(crate) struct Startup {
     knows_users: bool,
     awaits_password: bool,
     /// The clients whose command is held, each with the time at which the hold began.
-    held: BTreeMap<ClientId, Time>,
+    held: OrdMap<ClientId, Time>,
 }
 
 impl Startup {
@@ -67,7 +66,7 @@ impl Startup {
             loading: true,
             knows_users: false,
             awaits_password: false,
-            held: BTreeMap::new(),
+            held: OrdMap::new(),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::connection::reply::{CommandResult, Reply};
 use crate::databases::check_database;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::operation_ids::OperationIds;
-use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, Time};
+use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::state::databases::{is_consistent, is_local};
@@ -29,7 +29,6 @@ use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::mapping::last_child_of;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 
 mod abandoned;
 mod hold;
@@ -47,7 +46,7 @@ const SWAP_IN_PROGRESS: &str =
 /// The swaps that this node drives.
 #[derive(Debug, Default)]
 pub(crate) struct Swaps {
-    by_client: BTreeMap<ClientId, Swap>,
+    by_client: OrdMap<ClientId, Swap>,
     watchdog: abandoned::Watchdog,
 }
 
@@ -100,8 +99,8 @@ enum Stage {
 #[derive(Debug, Default)]
 struct Fencing {
     fence: MappingEpoch,
-    asked: BTreeSet<GroupId>,
-    fenced: BTreeSet<GroupId>,
+    asked: OrdSet<GroupId>,
+    fenced: OrdSet<GroupId>,
     /// The newest shard that was split off before its parent's fence. The catalog may not have it yet.
     last_child: Option<GroupId>,
 }
@@ -200,7 +199,7 @@ impl Swapper<'_> {
         // Clients wait for the next change of the catalog.
         self.raft.observers_mut().subscribe_to_commits(self.env);
         // The oldest swap goes first, or a client that keeps swapping would starve the others.
-        let by_age: BTreeSet<_> = self.swaps.by_client.iter().map(|(id, swap)| (swap.since, *id)).collect();
+        let by_age: OrdSet<_> = self.swaps.by_client.iter().map(|(id, swap)| (swap.since, *id)).collect();
         for (_, client) in by_age {
             let Some(mut swap) = self.swaps.by_client.remove(&client) else { continue };
             let result = self.advance_swap(client, &mut swap);
@@ -271,7 +270,7 @@ impl Swapper<'_> {
         let Stage::Fencing(fencing) = &mut swap.stage else { return Ok(false) };
         let view = self.raft.view();
         let indexes = swap.pairs.iter().flat_map(|Pair(a, b)| [*a, *b]);
-        let databases: BTreeSet<DatabaseId> = indexes.filter_map(|index| self.raft.database(index)).collect();
+        let databases: OrdSet<DatabaseId> = indexes.filter_map(|index| self.raft.database(index)).collect();
         let has_moved = |began_at| databases.iter().any(|id| view.swaps.has_moved(*id, began_at));
         if swap.kind == Kind::Local && swap.began_at.is_some_and(has_moved) {
             return Err(RequestError::Other(transaction::OVERTAKEN.into()));

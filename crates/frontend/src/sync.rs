@@ -4,13 +4,13 @@
 use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
+use base::OrdMap;
 use command::{Spec, id};
 use coordinator::Coordinator;
 use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
-use std::collections::BTreeMap;
 use stream::{Address, ReplicationStream};
 
 mod needs;
@@ -23,14 +23,14 @@ pub(crate) use replconf::ReplConf;
 /// The exports in progress, and the replication stream.
 #[derive(Debug, Default)]
 pub(crate) struct SyncState {
-    exports: BTreeMap<u64, rdb::Export>,
+    exports: OrdMap<u64, rdb::Export>,
     stream: ReplicationStream,
 }
 
 /// A handle on the exports, the replication stream and the layers that they use. It sees no other feature.
 #[derive(Debug)]
 pub struct Exporter<'a> {
-    exports: &'a mut BTreeMap<u64, rdb::Export>,
+    exports: &'a mut OrdMap<u64, rdb::Export>,
     stream: &'a mut ReplicationStream,
     connections: &'a mut Connections,
     env: &'a mut Env,

@@ -11,13 +11,12 @@
 use crate::connection::Connections;
 use crate::connection::reply::Reply;
 use crate::pubsub::Subscriptions;
-use base::{GroupId, Time};
+use base::{GroupId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 mod invalidate;
@@ -40,7 +39,7 @@ pub(crate) struct Tracker {
     /// The redirection target has disconnected.
     pub(crate) redirect_broken: bool,
     /// The key prefixes of broadcast mode.
-    pub(crate) prefixes: BTreeSet<Bytes>,
+    pub(crate) prefixes: OrdSet<Bytes>,
     /// The client was told to flush its cache, and has read nothing since.
     flushed: bool,
 }
@@ -52,19 +51,19 @@ const ITEM_BYTES: usize = 16;
 /// The tracking clients, and the keys that they have read.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
-    clients: BTreeMap<ClientId, Tracker>,
+    clients: OrdMap<ClientId, Tracker>,
     /// For each key, the clients that have read it since its last invalidation.
-    keys: BTreeMap<Bytes, BTreeSet<ClientId>>,
+    keys: OrdMap<Bytes, OrdSet<ClientId>>,
     /// The number of (key, client) pairs in `keys`.
     items: usize,
     /// The total length of the names in `keys`.
     key_bytes: usize,
     /// By prefix, the clients in broadcast mode.
-    prefixes: BTreeMap<Bytes, BTreeSet<ClientId>>,
+    prefixes: OrdMap<Bytes, OrdSet<ClientId>>,
     /// The last evicted key. The next eviction continues after it.
     eviction_cursor: Bytes,
     /// The groups whose changes this node doesn't see, or not promptly.
-    unobserved: BTreeSet<GroupId>,
+    unobserved: OrdSet<GroupId>,
     /// When the caches of broadcast clients were last known to be fresh: all shards were observed, or the
     /// clients were told to flush.
     flushed_at: Time,
@@ -152,7 +151,7 @@ impl TrackingTable {
     }
 
     /// Removes a key's entry, and returns the key's readers that still track in the default mode.
-    pub(crate) fn take(&mut self, key: &[u8]) -> BTreeSet<ClientId> {
+    pub(crate) fn take(&mut self, key: &[u8]) -> OrdSet<ClientId> {
         let mut clients = self.keys.remove(key).inspect(|_| self.key_bytes -= key.len()).unwrap_or_default();
         self.items -= clients.len();
         clients.retain(|client| self.of(*client).is_some_and(|tracker| !tracker.broadcast));
@@ -161,7 +160,7 @@ impl TrackingTable {
 
     /// Removes all tracked keys.
     pub(crate) fn clear(&mut self) {
-        self.keys = BTreeMap::new();
+        self.keys = OrdMap::new();
         (self.items, self.key_bytes) = (0, 0);
     }
 
@@ -188,7 +187,7 @@ impl TrackingTable {
     }
 
     /// The prefixes that match a key, with their clients.
-    fn prefixes_of(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &BTreeSet<ClientId>)> {
+    fn prefixes_of(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &OrdSet<ClientId>)> {
         self.prefixes.iter().filter(move |(prefix, _)| key.starts_with(prefix))
     }
 }
@@ -212,9 +211,9 @@ impl Invalidator<'_> {
 #[cfg(test)]
 mod tests {
     use super::{Tracker, TrackingTable};
+    use base::OrdSet;
     use bytes::Bytes;
     use env::api::ClientId;
-    use std::collections::BTreeSet;
 
     const ONE: ClientId = ClientId(1);
     const TWO: ClientId = ClientId(2);
@@ -233,7 +232,7 @@ mod tests {
         tracking.mark(ONE, b"k");
         tracking.mark(TWO, b"k");
         assert_eq!(tracking.totals(), [1, 2, 0]);
-        assert_eq!(tracking.take(b"k"), BTreeSet::from([ONE, TWO]));
+        assert_eq!(tracking.take(b"k"), OrdSet::from([ONE, TWO]));
         assert!(tracking.take(b"k").is_empty());
         assert_eq!(tracking.totals(), [0, 0, 0]);
     }
@@ -258,7 +257,7 @@ mod tests {
     fn prefixes_accumulate_and_are_removed_with_their_client() {
         let mut tracking = tracking();
         for prefix in ["a", "b"] {
-            let prefixes = BTreeSet::from([Bytes::from(prefix)]);
+            let prefixes = OrdSet::from([Bytes::from(prefix)]);
             tracking.enable(ONE, Tracker { broadcast: true, prefixes, ..Tracker::default() });
         }
         assert_eq!(tracking.of(ONE).map(|tracker| tracker.prefixes.len()), Some(2));

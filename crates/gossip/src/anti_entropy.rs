@@ -11,8 +11,7 @@ use crate::detector::FailureDetector;
 use crate::gossip::{Effect, send};
 use crate::message::Repair;
 use crate::source::Source;
-use alloc::collections::{BTreeMap, BTreeSet};
-use base::{Context, Digest, NodeId, Outbox, Range, Time};
+use base::{Context, Digest, NodeId, OrdMap, OrdSet, Outbox, Range, Time};
 use repair::{RangeRepair, RepairEnd};
 
 /// Range repair.
@@ -36,11 +35,11 @@ pub struct PeerState {
 pub(crate) struct AntiEntropy {
     compare_at: Time,
     /// Peers that came back and haven't been compared with since.
-    rejoined: BTreeSet<NodeId>,
+    rejoined: OrdSet<NodeId>,
     rejoin_compare_at: Time,
     /// The last summary sent: the context's hash, the context, and the digest.
     last_summary: Option<(u64, Context, Digest)>,
-    peers: BTreeMap<NodeId, PeerState>,
+    peers: OrdMap<NodeId, PeerState>,
     repair: Option<RangeRepair>,
     /// Whether no new repair may start.
     pub is_held: bool,

@@ -12,9 +12,8 @@ use crate::contexts::{RecentDots, missing_from};
 use crate::gossip::{Effect, send};
 use crate::message::{Broadcast, Delta};
 use crate::source::Source;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{Context, Dot, Dots, NodeId, Outbox, Time};
+use base::{Context, Dot, Dots, NodeId, OrdMap, OrdSet, Outbox, Time};
 use buffer::DeltaBuffer;
 use topology::Topology;
 
@@ -29,32 +28,32 @@ pub(crate) struct Broadcaster {
     me: NodeId,
     topology: Topology,
     /// Deviations from the computed trees, by root.
-    links: BTreeMap<NodeId, Links>,
+    links: OrdMap<NodeId, Links>,
     buffer: DeltaBuffer,
     /// Dots that were delivered and will soon be in the source.
     delivered: RecentDots,
     /// Dots that were recently pulled.
     requested: RecentDots,
     /// Announcements received, keyed by the time at which to pull their deltas.
-    announced: BTreeMap<(Time, u64), Announced>,
+    announced: OrdMap<(Time, u64), Announced>,
     announcements: u64,
     /// Announcements to send, by recipient.
-    announcing: BTreeMap<NodeId, Context>,
+    announcing: OrdMap<NodeId, Context>,
     announce_at: Time,
     /// Deltas to push, by recipient.
-    push_queue: BTreeMap<NodeId, Vec<Delta>>,
+    push_queue: OrdMap<NodeId, Vec<Delta>>,
     /// The earliest time of the next push.
     push_at: Time,
     /// Prunes to send: the origins, by recipient.
-    pruning: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    pruning: OrdMap<NodeId, OrdSet<NodeId>>,
 }
 
 #[derive(Debug, Default)]
 struct Links {
     /// Peers that grafted themselves as children.
-    grafted: BTreeSet<NodeId>,
+    grafted: OrdSet<NodeId>,
     /// Peers that pruned this link.
-    pruned: BTreeSet<NodeId>,
+    pruned: OrdSet<NodeId>,
     /// The last peer that pushed a new delta.
     parent: Option<NodeId>,
 }
@@ -72,17 +71,17 @@ impl Broadcaster {
         Self {
             me,
             topology: Topology::new(me, core::iter::empty()),
-            links: BTreeMap::new(),
+            links: OrdMap::new(),
             buffer: DeltaBuffer::default(),
             delivered: RecentDots::default(),
             requested: RecentDots::default(),
-            announced: BTreeMap::new(),
+            announced: OrdMap::new(),
             announcements: 0,
-            announcing: BTreeMap::new(),
+            announcing: OrdMap::new(),
             announce_at: Time::ZERO,
-            push_queue: BTreeMap::new(),
+            push_queue: OrdMap::new(),
             push_at: Time::ZERO,
-            pruning: BTreeMap::new(),
+            pruning: OrdMap::new(),
         }
     }
 
@@ -225,7 +224,7 @@ impl Broadcaster {
 
     fn announce(&mut self, config: &Config, now: Time, delta: &Delta, sender: NodeId, is_late: bool) {
         let root = delta.dots.origin.node;
-        let mut to: BTreeSet<NodeId> = self.topology.neighbours(config.neighbours).collect();
+        let mut to: OrdSet<NodeId> = self.topology.neighbours(config.neighbours).collect();
         if is_late {
             to.extend(self.children(config, root));
         }
@@ -324,8 +323,9 @@ impl Broadcaster {
         }
         self.delivered.rotate(now, config.apply_timeout);
         self.requested.rotate(now, config.request_timeout);
-        while let Some(entry) = self.announced.first_entry().filter(|entry| entry.key().0 <= now) {
-            let Announced { by, dots, should_graft } = entry.remove();
+        while self.announced.first_key_value().is_some_and(|((due, _), _)| *due <= now)
+            && let Some((_, Announced { by, dots, should_graft })) = self.announced.pop_first()
+        {
             let mut missing = self.unknown(source, &dots);
             if let Some(repair_target) = repair_target {
                 missing = missing_from(repair_target, &missing);

@@ -13,9 +13,8 @@
 use crate::config::Config;
 use crate::gossip::{Effect, send};
 use crate::message::Probe;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{Duration, NodeId, Outbox, Rng, Time};
+use base::{Duration, NodeId, OrdMap, OrdSet, Outbox, Rng, Time};
 
 /// The maximum number of dead members listed in a message.
 const DOWN_LIST_MAX: usize = 256;
@@ -31,8 +30,8 @@ const ALERT_EVERY: Duration = Duration::from_millis(250);
 pub(crate) struct FailureDetector {
     me: NodeId,
     rng: Rng,
-    peers: BTreeMap<NodeId, Peer>,
-    probes: BTreeMap<NodeId, PendingProbe>,
+    peers: OrdMap<NodeId, Peer>,
+    probes: OrdMap<NodeId, PendingProbe>,
     /// The sequence number of the last probe.
     sequence: u64,
     /// Counts the periodic probes, to rotate through the targets.
@@ -42,7 +41,7 @@ pub(crate) struct FailureDetector {
     /// The dead member that was probed last.
     last_dead_probed: NodeId,
     /// The members to list in the next `Recheck`.
-    alerts: BTreeSet<NodeId>,
+    alerts: OrdSet<NodeId>,
     alert_at: Time,
     /// Members that came back since the last `take_rejoined`.
     rejoined: Vec<NodeId>,
@@ -72,7 +71,7 @@ struct PendingProbe {
     /// Another member has acknowledged a later ping.
     others_replied: bool,
     /// The peers that requested an indirect probe.
-    requesters: BTreeSet<NodeId>,
+    requesters: OrdSet<NodeId>,
 }
 
 impl FailureDetector {
@@ -80,14 +79,14 @@ impl FailureDetector {
         Self {
             me,
             rng,
-            peers: BTreeMap::new(),
-            probes: BTreeMap::new(),
+            peers: OrdMap::new(),
+            probes: OrdMap::new(),
             sequence: 0,
             round: 0,
             probe_at: Time::ZERO,
             dead_probe_at: Time::ZERO,
             last_dead_probed: NodeId::NONE,
-            alerts: BTreeSet::new(),
+            alerts: OrdSet::new(),
             alert_at: Time::ZERO,
             rejoined: Vec::new(),
             generation: 0,
@@ -264,7 +263,7 @@ impl FailureDetector {
             tries: 1,
             is_recheck,
             others_replied: false,
-            requesters: BTreeSet::new(),
+            requesters: OrdSet::new(),
         };
         self.probes.insert(node, probe);
     }

@@ -12,7 +12,7 @@ use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::shared::Context;
 use crate::submit::LocalRead;
-use base::{GroupId, NodeId, Time};
+use base::{GroupId, NodeId, OrdMap, Time};
 use bytes::Bytes;
 use env::Env;
 use env::request::{Outcome, ReplyTicket, Request, Waiter};
@@ -20,7 +20,7 @@ use env::wire::TxnMessage;
 use env::wire::reads::RequestId;
 use raft::{Raft, Round};
 use shard::errors::RequestError;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use twophase::{ReadId, Rejection, Reply, ReplyBody, Requester};
 
@@ -30,7 +30,7 @@ pub(crate) struct Confirmations {
     /// Indexed by group.
     groups: Vec<GroupRounds>,
     /// The held forks of searches, by id. A search needs a confirmed round of each of its shards.
-    forks: BTreeMap<u64, HeldForks>,
+    forks: OrdMap<u64, HeldForks>,
     last_forks_id: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Handles the disk's completions and failures, and hands each result to the replica that waits for it.
 
 use crate::groups::{MultiRaft, ReplicaState};
-use base::{Entry, GroupId};
+use base::{Entry, GroupId, OrdSet};
 use bytes::Bytes;
 use env::Io;
 use env::api::Level;
@@ -9,7 +9,6 @@ use env::request::ReplyTicket;
 use env::wal::{DiskRead, DiskWrite};
 use env::wire::{ChunkId, PeerMessage};
 use raft::Input as RaftInput;
-use std::collections::BTreeSet;
 use storage::{DiskCompletion, Failure, ReadError, Token, WriteError};
 
 const DISK_FULL: &str = "the disk is full but for its reserve; nothing acknowledged is lost, and this node transfers its leaderships if it can. Writes are refused until there is room, except those that add no data (DEL, FLUSHALL)";
@@ -46,7 +45,7 @@ pub struct DiskState {
     /// The data directories that have failed. Their mirrors carry on.
     pub degraded: Vec<String>,
     /// The groups whose entries keep the oldest segment of a long WAL alive. They need new snapshots.
-    pub(crate) pinned: BTreeSet<GroupId>,
+    pub(crate) pinned: OrdSet<GroupId>,
     /// The number of WAL segments, and whether the WAL counted as too long when it reached that number.
     segments: (u32, bool),
     /// The group that has most recently begun a snapshot.

@@ -4,12 +4,11 @@
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdMap, Time};
 use env::Env;
 use env::api::Level;
 use env::faults::Fault;
 use starvation::Starvation;
-use std::collections::BTreeMap;
 
 pub(crate) mod starvation;
 
@@ -21,7 +20,7 @@ const CONFIRMATION: Duration = Duration::from_secs(3);
 /// The state of the detection of grey failures.
 #[derive(Debug, Default)]
 pub(crate) struct FaultDetector {
-    suspected_since: BTreeMap<Fault, Time>,
+    suspected_since: OrdMap<Fault, Time>,
     pub(crate) starvation: Starvation,
 }
 

@@ -11,7 +11,7 @@ use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
 use crate::shared::Shared;
-use base::{Duration, GroupId, NodeId, Term, Time};
+use base::{Duration, GroupId, NodeId, OrdSet, Term, Time};
 use catalog::view::CatalogView;
 use command::spec::Group;
 use command::{Flags, Scope, Spec, id};
@@ -21,7 +21,6 @@ use env::{Env, Io};
 use raft::Raft;
 use shard::StateMachine;
 use shard::op::{Invocation, Op};
-use std::collections::BTreeSet;
 
 pub(crate) mod cuts;
 pub(crate) mod queue;
@@ -38,7 +37,7 @@ pub(crate) struct FollowerReads {
     pub(crate) cuts: cuts::Cuts,
     renewals: stale::Renewals,
     /// A superset of the groups with waiting reads or unreported accesses.
-    busy: BTreeSet<GroupId>,
+    busy: OrdSet<GroupId>,
     active_until: Time,
     /// A reusable buffer for one reply.
     reply: Vec<u8>,

@@ -17,7 +17,7 @@
 //! known as soon as a leader is reached.
 
 use crate::shared::Context;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::Env;
 use env::api::ClientId;
@@ -30,7 +30,7 @@ use lock_retries::LockRetry;
 use shard::errors::RequestError;
 use shard::nil::NIL_REPLY;
 use shard::op::{Op, encode_op};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 mod lock_retries;
 pub(crate) mod receiver;
@@ -106,7 +106,7 @@ pub(crate) struct Forwarder {
     rewinds: u64,
     /// For clients with resent commands: the value of `rewinds` when the request behind their latest accepted
     /// reply was sent.
-    accepted_rewind: BTreeMap<ClientId, u64>,
+    accepted_rewind: OrdMap<ClientId, u64>,
     /// Set after a write with an unknown outcome. Once a request with this id or a later id succeeds, the
     /// write is known to be decided.
     in_doubt_until: Option<u64>,
@@ -162,7 +162,7 @@ impl Forwarder {
             held_up_at: Time::ZERO,
             reads_advanced_at: Time::ZERO,
             rewinds: 0,
-            accepted_rewind: BTreeMap::new(),
+            accepted_rewind: OrdMap::new(),
             in_doubt_until: None,
         }
     }
@@ -317,7 +317,7 @@ impl Forwarder {
     /// client may have passed. Waiting is better then, because a resend would have to reject the read.
     fn awaits_started_read(&self, env: &Env) -> bool {
         let (Some(former), 1..) = self.replies_due else { return false };
-        let mut clients = BTreeSet::new();
+        let mut clients = OrdSet::new();
         let sent = self.pending.iter().rev().filter(|it| it.sent_at.is_some());
         let followed = sent.filter(|it| !clients.insert(it.waiter.client()) || it.overtaken);
         let started = followed.filter(|it| it.is_started || former == env.me() && it.overtaken_by_read);
@@ -463,7 +463,7 @@ impl Forwarder {
     fn rewind(&mut self, cx: &mut Context) {
         (self.sent, self.in_flight_bytes) = (0, 0);
         self.pending.iter_mut().for_each(|pending| pending.is_started = false);
-        let mut writers = BTreeSet::new();
+        let mut writers = OrdSet::new();
         let mut overtaken = Vec::new();
         for pending in self.pending.iter().rev().filter(|pending| pending.sent_at.is_some()) {
             let Waiter::Client(ticket) = pending.waiter else { continue };
@@ -489,7 +489,7 @@ impl Forwarder {
             }
         }
         self.rewinds += 1;
-        let mut readers = BTreeSet::new();
+        let mut readers = OrdSet::new();
         for read in self.pending.iter_mut().filter(|pending| pending.is_read() && pending.sent_at.is_some()) {
             if let Waiter::Client(ticket) = read.waiter {
                 read.attempt += 1;

@@ -20,11 +20,10 @@ use crate::startup::barrier::StartupBarrier;
 use crate::startup::identity::StoredIdentity;
 use crate::submit::Uploads;
 use crate::tick::Ticks;
-use base::{GroupId, Time};
+use base::{GroupId, OrdMap, OrdSet, Time};
 use catalog::member::PeerAddress;
 use catalog::view::CatalogView;
 use env::{Env, Io};
-use std::collections::{BTreeMap, BTreeSet};
 use storage::{Identity, RecoveredGroup};
 
 mod catalog_view;
@@ -55,9 +54,9 @@ pub struct MultiRaft {
     /// The forwarding sessions, indexed by group.
     pub(crate) forwarders: Vec<Forwarder>,
     /// The forwarding sessions that must be flushed.
-    pub(crate) dirty_forwarders: BTreeSet<GroupId>,
+    pub(crate) dirty_forwarders: OrdSet<GroupId>,
     /// A superset of the forwarding sessions that have requests or retries.
-    pub(crate) busy_forwarders: BTreeSet<GroupId>,
+    pub(crate) busy_forwarders: OrdSet<GroupId>,
     /// The large writes in progress.
     pub(crate) uploads: Uploads,
     /// Cached catalog data.
@@ -95,7 +94,7 @@ impl MultiRaft {
     pub fn new(
         io: &mut Io,
         identity: &Identity,
-        groups: BTreeMap<GroupId, RecoveredGroup>,
+        groups: OrdMap<GroupId, RecoveredGroup>,
         peers: Vec<PeerAddress>,
     ) -> Self {
         let now = io.env.now();
@@ -103,10 +102,10 @@ impl MultiRaft {
             shared: Shared::default(),
             replicas: Replicas::default(),
             timers: Timers::default(),
-            busy_forwarders: BTreeSet::new(),
+            busy_forwarders: OrdSet::new(),
             started_at: now,
             forwarders: Vec::new(),
-            dirty_forwarders: BTreeSet::new(),
+            dirty_forwarders: OrdSet::new(),
             uploads: Uploads::default(),
             view: CatalogView::unknown(),
             replicas_min: 0,

@@ -5,7 +5,7 @@ use crate::follower_reads::cuts::CutResult;
 use crate::groups::{MultiRaft, Replicas};
 use crate::shared::Shared;
 use crate::submit::local_leader;
-use base::{DatabaseId, Duration, GroupId, MappingEpoch, Slot, Time, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, OrdMap, OrdSet, Slot, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use catalog::view::CatalogView;
@@ -16,7 +16,6 @@ use search::task::{Cancellation, Task, Work};
 use search::{Definition, Fork, Schema};
 use shard::StateMachine;
 use shard::op::args_of;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 mod memory;
@@ -43,11 +42,11 @@ const BUILDS_PAUSED: &str = "the search indexes aren't built any further, becaus
 #[derive(Debug, Default)]
 pub(crate) struct Indexing {
     /// The index definitions, by id. A definition is `None` if this release can't parse it.
-    definitions: BTreeMap<u64, Option<Definition>>,
+    definitions: OrdMap<u64, Option<Definition>>,
     of_shards: Arc<[Definition]>,
     of_local_group: Arc<[Definition]>,
     /// The groups whose indexes have work.
-    unfinished: BTreeSet<GroupId>,
+    unfinished: OrdSet<GroupId>,
     next_slice_at: Time,
     /// Whether a slice has just run. The pause begins at the next flush, which knows when the slice has
     /// ended.
@@ -266,7 +265,7 @@ impl Indexer<'_> {
         if all().count() == known.len() && all().all(|(.., record)| known.contains_key(&record.id)) {
             return;
         }
-        let definitions: BTreeMap<_, _> = all()
+        let definitions: OrdMap<_, _> = all()
             .map(|(database, _, record)| {
                 let schema = || Schema::parse(&args_of(&record.arguments)).ok().map(Arc::new);
                 let parse = || schema().map(|schema| Definition { id: record.id, database, schema });

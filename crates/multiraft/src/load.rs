@@ -2,21 +2,20 @@
 
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{GroupId, Slot, Time};
+use base::{GroupId, OrdMap, Slot, Time};
 use catalog::settings::balance;
 use env::Env;
 use env::wire::load::{LedShard, Load};
-use std::collections::BTreeMap;
 
 /// The counters at the last measurement.
 #[derive(Debug, Default)]
 pub(crate) struct LoadMeter {
     at: Time,
     cpu_us: Option<u64>,
-    requests: BTreeMap<GroupId, u64>,
+    requests: OrdMap<GroupId, u64>,
     last_sampled: GroupId,
     /// The split points found by sampling keys, by shard and by the child that the shard had split off last.
-    cuts: BTreeMap<(GroupId, Option<GroupId>), Slot>,
+    cuts: OrdMap<(GroupId, Option<GroupId>), Slot>,
     /// The placement epoch at which this node's balancer has last had nothing to do.
     balanced_epoch: u64,
     /// Why the balancer did nothing at `balanced_epoch`, if something needed doing.
@@ -37,7 +36,7 @@ impl MultiRaft {
             led_keys.filter(|(_, keys)| keys.memory_bytes() > 0 && cut_of(&keys.bytes_by_page()).is_none());
         let sampled = uncut.min_by_key(|(it, _)| (it.group <= before.last_sampled, it.group));
         let range_of = |it: &Replica| (it.group, it.machine.ownership().and_then(|own| own.last_child));
-        let cuts = BTreeMap::from_iter(led.iter().filter_map(|replica| {
+        let cuts = OrdMap::from_iter(led.iter().filter_map(|replica| {
             let cut = match sampled.filter(|(it, _)| it.group == replica.group) {
                 Some((_, keys)) => cut_of(&keys.bytes_by_slot(env.rng())),
                 None => before.cuts.get(&range_of(replica)).copied(),

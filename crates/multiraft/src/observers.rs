@@ -4,7 +4,7 @@
 
 use crate::groups::MultiRaft;
 use base::database::EventClasses;
-use base::{GroupId, MappingEpoch};
+use base::{GroupId, MappingEpoch, OrdMap};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use env::Env;
@@ -14,7 +14,6 @@ use env::trace::record::TraceEvent;
 use key_changes::KeyChange;
 use shard::StateMachine;
 use shard::change_stream::AppliedChange;
-use std::collections::BTreeMap;
 
 mod commit_notify;
 pub mod key_changes;
@@ -32,7 +31,7 @@ pub struct Observers {
     key_changes: Vec<KeyChange>,
     /// The clients of forwarded writes in flight, by group and sequence. Kept while `is_tracking`, for
     /// NOLOOP.
-    noloop_writers: BTreeMap<(GroupId, u64), ClientId>,
+    noloop_writers: OrdMap<(GroupId, u64), ClientId>,
     /// Whether a Redis replica is attached to this node's replication stream.
     is_streaming: bool,
     /// Changes applied by local replicas, collected while `is_streaming`.

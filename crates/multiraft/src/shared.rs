@@ -7,14 +7,14 @@ use crate::memory::Memory;
 use crate::observers::Observers;
 use crate::peers::leaders::LeaderHints;
 use crate::per_group::{GroupSet, Totals};
-use base::{GroupId, NodeId, SessionId, Time};
+use base::{GroupId, NodeId, OrdMap, OrdSet, SessionId, Time};
 use bytes::Bytes;
 use env::request::{Outcome, Waiter};
 use env::trace::propagation::SpanId;
 use env::wire::{ForwardReply, ForwardResult, PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use env::{Env, Io, ReplySink};
 use shard::workspace::read_set;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// The components that all replicas use, and the queues in which they leave their results.
 #[derive(Debug, Default)]
@@ -52,9 +52,9 @@ pub(crate) struct Shared {
     /// position.
     pub(crate) deferred_reads: Vec<(GroupId, DeferredRead)>,
     /// The forwarded reads that run on another thread, by group, session and request id.
-    pub(crate) long_reads: BTreeSet<(GroupId, SessionId, u64)>,
+    pub(crate) long_reads: OrdSet<(GroupId, SessionId, u64)>,
     /// For each gateway, the last group that had a turn when its link was drained.
-    pub(crate) last_resumed: BTreeMap<NodeId, GroupId>,
+    pub(crate) last_resumed: OrdMap<NodeId, GroupId>,
     /// Two-phase commit messages waiting to be delivered.
     pub(crate) txn_messages: VecDeque<TxnMessage>,
     pub(crate) served_reads: crate::replica::large_parts::ServedReads,

@@ -6,13 +6,12 @@ use crate::groups::{MultiRaft, ReplicaState, Replicas, make_raft};
 use crate::replica::Replica;
 use crate::snapshot::load::SnapshotLoader;
 use base::codec::Encode;
-use base::{GroupId, ReplicaId};
+use base::{GroupId, OrdMap, ReplicaId};
 use bytes::Bytes;
 use env::api::Level;
 use env::{Env, Io};
 use shard::StateMachine;
 use shard::state_machine::State;
-use std::collections::BTreeMap;
 use storage::{Identity, ReadError, RecoveredGroup, SnapshotRecord};
 
 pub(crate) mod barrier;
@@ -50,7 +49,7 @@ impl MultiRaft {
         &mut self,
         io: &mut Io,
         identity: &Identity,
-        mut groups: BTreeMap<GroupId, RecoveredGroup>,
+        mut groups: OrdMap<GroupId, RecoveredGroup>,
     ) {
         if let Err(error) = self.restore_metadata(io.env, identity.settings.clone()) {
             io.env.fatal(format!("the node's own settings on disk can't be read: {error}"));

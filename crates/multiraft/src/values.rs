@@ -9,14 +9,13 @@
 use crate::groups::{MultiRaft, ReplicaState, Replicas};
 use crate::shared::{Context, Shared};
 use base::value_file::ValueFile;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, Time};
 use catalog::view::CatalogView;
 use env::api::{Effect, LongWork};
 use env::wal::DiskRead;
 use env::{Env, Io};
 use keyspace::Keyspace;
 use shard::state_machine::cold::task::ValueTask;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::{DiskRequest, ReadError, SnapshotId, Token};
 
@@ -38,7 +37,7 @@ const STALL_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Values {
     /// The tasks in flight or under repair, oldest first.
-    tasks: BTreeMap<u64, Task>,
+    tasks: OrdMap<u64, Task>,
     last_id: u64,
     /// When a task has last returned.
     answered_at: Time,
@@ -49,10 +48,10 @@ pub(crate) struct Values {
     cache: cache::Cache,
     reads: reads::Reads,
     read_queue: read_queue::ReadQueue,
-    repairs: BTreeMap<u64, repair::Repair>,
+    repairs: OrdMap<u64, repair::Repair>,
     /// The members that have a value cache, or had one before they went down, each with its
     /// `loaded-bytes-max`.
-    pub(crate) cached_nodes: BTreeMap<NodeId, u64>,
+    pub(crate) cached_nodes: OrdMap<NodeId, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]

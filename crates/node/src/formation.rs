@@ -11,9 +11,8 @@
 //! a second cluster.
 
 use crate::Config;
-use base::{Duration, Time};
+use base::{Duration, OrdSet, Time};
 use status::Status;
-use std::collections::BTreeSet;
 
 /// How long a majority must be seen empty, and the rest without a quorum, before a node gives up. This time
 /// covers the election after a restart.
@@ -131,7 +130,7 @@ impl Formation {
             return Decision::Wait(format!("{} is creating the cluster", self.members[0]));
         }
         self.is_proposing = false;
-        let clusters: BTreeSet<u128> = answers.iter().filter_map(cluster_of).collect();
+        let clusters: OrdSet<u128> = answers.iter().filter_map(cluster_of).collect();
         match Vec::from_iter(clusters)[..] {
             [] => self.decide_without_cluster(&answers[..self.members.len()]),
             [cluster] => self.decide_with_cluster(cluster, answers, lost_since, now),

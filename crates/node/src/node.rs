@@ -9,7 +9,7 @@ use available::Replicator;
 use available::digest::AvailableDigest;
 use backup::Backups;
 use base::codec::Encode;
-use base::{Core, GroupId, Index, NodeId, Outbox, SessionId, Time, UnixMillis};
+use base::{Core, GroupId, Index, NodeId, OrdMap, Outbox, SessionId, Time, UnixMillis};
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use catalog::member::{JoinRequest, PeerAddress};
@@ -22,7 +22,6 @@ use multiraft::MultiRaft;
 use multiraft::groups::Probe;
 use shard::op::Op;
 use status::Status;
-use std::collections::BTreeMap;
 use storage::{Op as DiskOp, Recovery};
 
 /// One member of a cluster: its replicas, client connections and peer links.
@@ -36,7 +35,7 @@ pub struct Node {
     pub(crate) frontend: FrontendState,
     pub(crate) connections: Connections,
     /// Unanswered join requests, by the driver's ticket.
-    pub(crate) joins: BTreeMap<u64, JoinRequest>,
+    pub(crate) joins: OrdMap<u64, JoinRequest>,
     /// Database drops in progress.
     pub(crate) drops: DatabaseDrops,
     pub(crate) rebuilds: Rebuilds,
@@ -81,7 +80,7 @@ impl Node {
             frontend: FrontendState::new(env.config(), now, wall),
             connections,
             env,
-            joins: BTreeMap::new(),
+            joins: OrdMap::new(),
             drops: DatabaseDrops::default(),
             rebuilds: Rebuilds::default(),
             balancer: Balancer::default(),

@@ -11,9 +11,10 @@ use crate::membership;
 use crate::message::{Body, VoteResponse};
 use crate::quorum::{VoteResult, joint};
 use crate::raft::{Raft, Role};
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use base::{ConfigChange, Duration, Entry, Index, Membership, Payload, ReplicaId, Rng, Term, Time};
+use base::{
+    ConfigChange, Duration, Entry, Index, Membership, OrdMap, OrdSet, Payload, ReplicaId, Rng, Term, Time,
+};
 
 /// How much a leader's deadline is postponed while it has no follower and waits for no disk write.
 const IDLE_LEADER_DELAY: Duration = Duration::from_secs(1);
@@ -39,7 +40,7 @@ pub(crate) struct Election {
     /// The end of the vote embargo, which covers any lease from before the last restart.
     embargo_until: Time,
     /// The responses to this candidacy, including this replica's own.
-    votes: BTreeMap<ReplicaId, VoteResponse>,
+    votes: OrdMap<ReplicaId, VoteResponse>,
     /// True if this election was started by a leadership transfer.
     by_transfer: bool,
     pub(crate) transfer: Option<Transfer>,
@@ -72,7 +73,7 @@ impl Election {
             hinted_deadline: None,
             last_contact: None,
             embargo_until: Time::ZERO,
-            votes: BTreeMap::new(),
+            votes: OrdMap::new(),
             by_transfer: false,
             transfer: None,
             is_lease_revoked: false,
@@ -274,8 +275,8 @@ impl Raft {
     }
 
     fn other_voters(&self) -> Vec<ReplicaId> {
-        let own = self.config.id;
-        self.membership.voters.union(&self.membership.outgoing).copied().filter(|id| *id != own).collect()
+        let voters = OrdSet::from_iter(self.membership.voters.iter().chain(&self.membership.outgoing));
+        voters.into_iter().copied().filter(|id| *id != self.config.id).collect()
     }
 
     /// Counts a candidate's own vote, once that vote is durable.
@@ -394,7 +395,7 @@ impl Raft {
         let members = &self.membership;
         let agrees =
             |id: &ReplicaId| votes.get(id).is_some_and(|response| *response != VoteResponse::Rejected);
-        if result == VoteResult::Pending && members.voters.union(&members.outgoing).all(agrees) {
+        if result == VoteResult::Pending && members.voters.iter().chain(&members.outgoing).all(agrees) {
             base::mark!("raft: all voters settle a doubtful tail");
             VoteResult::Won
         } else {

@@ -11,9 +11,8 @@
 //! A candidate is therefore at most one change behind the latest committed configuration, and the quorums of
 //! adjacent configurations intersect.
 
-use alloc::collections::BTreeSet;
 use base::log::{ConfigStep, Transition};
-use base::{ConfigChange, Membership, NodeId, ReplicaId};
+use base::{ConfigChange, Membership, NodeId, OrdSet, ReplicaId};
 
 /// Why a change of membership can't be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +67,7 @@ pub fn simple(members: &Membership, steps: &[ConfigStep]) -> Result<Membership, 
     }
     let after = with_steps(members.clone(), steps)?;
     // This also admits the first voter of an empty group.
-    if members.voters.symmetric_difference(&after.voters).count() > 1 {
+    if members.voters.difference(&after.voters).chain(after.voters.difference(&members.voters)).count() > 1 {
         return Err(ConfigError::TooManyVotersChange);
     }
     Ok(after)
@@ -135,7 +134,7 @@ fn remove_member(members: &mut Membership, id: ReplicaId) {
 
 /// Checks the invariants that every membership change preserves.
 pub(crate) fn is_valid(members: &Membership) -> bool {
-    let disjoint = |a: &BTreeSet<ReplicaId>, b: &BTreeSet<ReplicaId>| a.intersection(b).next().is_none();
+    let disjoint = |a: &OrdSet<ReplicaId>, b: &OrdSet<ReplicaId>| a.intersection(b).next().is_none();
     let Membership { voters, outgoing, learners, learners_next, auto_leave } = members;
     disjoint(learners, voters)
         && disjoint(learners, outgoing)

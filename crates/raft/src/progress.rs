@@ -1,7 +1,6 @@
 //! The leader's replication state for each follower. It determines what may be sent next, but sends nothing.
 
-use alloc::collections::BTreeMap;
-use base::{Index, Membership, ReplicaId, Time};
+use base::{Index, Membership, OrdMap, ReplicaId, Time};
 
 /// The window of unacknowledged appends.
 pub mod inflights;
@@ -257,7 +256,7 @@ impl Progress {
 /// Adds progress for new members, probing from the end of the leader's log, and drops that of removed
 /// members.
 pub fn sync_members(
-    progress: &mut BTreeMap<ReplicaId, Progress>,
+    progress: &mut OrdMap<ReplicaId, Progress>,
     members: &Membership,
     last_index: Index,
     window: Window,

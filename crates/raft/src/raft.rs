@@ -16,9 +16,11 @@ use crate::replay::{Replay, recovered_log};
 use crate::replication::Loads;
 use crate::snapshot::Snapshots;
 use crate::tail::Tail;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use base::{ConfigChange, Core, HardState, Index, Membership, Outbox, Payload, ReplicaId, Term, Time};
+use base::{
+    ConfigChange, Core, HardState, Index, Membership, OrdMap, Outbox, Payload, ReplicaId, Term, Time,
+};
 use bytes::Bytes;
 
 /// One replica of one group.
@@ -44,7 +46,7 @@ pub struct Raft {
     /// As leader: no new membership change is accepted until this index is applied.
     pub(crate) pending_change: Index,
     /// As leader: the progress of all members, including itself.
-    pub(crate) progress: BTreeMap<ReplicaId, Progress>,
+    pub(crate) progress: OrdMap<ReplicaId, Progress>,
     /// As leader: bytes proposed and not yet committed.
     pub(crate) uncommitted_bytes: usize,
     /// As leader: when the next heartbeat is due.
@@ -85,7 +87,7 @@ impl Raft {
             membership,
             changes: VecDeque::new(),
             pending_change: Index::ZERO,
-            progress: BTreeMap::new(),
+            progress: OrdMap::new(),
             uncommitted_bytes: 0,
             is_contradicted: false,
             next_heartbeat: Time::MAX,

@@ -2,13 +2,12 @@
 
 use crate::rebuild::CHUNK_BYTES;
 use crate::{Error, Plan, Progress, Survivors};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, OrdMap, UnixMillis};
 use catalog::state::databases::is_available;
 use keyspace::rdb::file::{Key, Writer};
 use keyspace::{AssembledKey, Assembler};
 use shard::StateMachine;
 use shard::state_machine::cold::offline::OfflineCache;
-use std::collections::BTreeMap;
 use storage::Disk;
 
 impl<D: Disk> Survivors<D> {
@@ -23,8 +22,7 @@ impl<D: Disk> Survivors<D> {
         progress: Progress<'_>,
     ) -> Result<(u64, u64), Error> {
         let databases = plan.catalog.databases().iter();
-        let indexes: BTreeMap<DatabaseId, u64> =
-            databases.map(|(at, found)| (found.id, at.0.into())).collect();
+        let indexes: OrdMap<DatabaseId, u64> = databases.map(|(at, found)| (found.id, at.0.into())).collect();
         plan.catalog.scripts().libraries().for_each(|library| writer.function(&library.code));
         let (mut count, mut pending) = (0, Vec::new());
         let mut write = |machine: StateMachine, has_database: &dyn Fn(DatabaseId) -> bool| {

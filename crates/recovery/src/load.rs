@@ -8,7 +8,7 @@ use crate::survivors::Survivor;
 use crate::transactions::History;
 use crate::{Error, Progress};
 use base::database::Database;
-use base::{DatabaseId, Entry, GroupId, Index, NodeId, Payload, Revision, Term, UnixMillis};
+use base::{DatabaseId, Entry, GroupId, Index, NodeId, OrdMap, Payload, Revision, Term, UnixMillis};
 use keyspace::{Completeness, Keyspace, SplitValues};
 use routing::SlotRange;
 use shard::StateMachine;
@@ -16,7 +16,6 @@ use shard::state_machine::State;
 use shard::state_machine::crdt::CRDT_CHUNK;
 use shard::state_machine::split::Half;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
-use std::collections::BTreeMap;
 use storage::Disk;
 use twophase::{Decision, TxId};
 
@@ -39,7 +38,7 @@ pub struct ReplicaReport {
     /// The revision of the last entry.
     pub revision: Revision,
     /// The number of keys in each database.
-    pub keys: BTreeMap<DatabaseId, u64>,
+    pub keys: OrdMap<DatabaseId, u64>,
     /// Whether the replica was its group's only voter, so that no other log can be longer.
     pub is_sole_voter: bool,
     /// Whether the end of the replica's log is unreadable.

@@ -5,7 +5,7 @@ use crate::splits::slots_of;
 use crate::survivors::Survivors;
 use crate::transactions::{self, History, TornTransaction, Unchecked};
 use crate::{Error, Progress};
-use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
+use base::{DatabaseId, DatabaseIndex, GroupId, NodeId, OrdMap};
 use catalog::CLUSTER_VERSION;
 use catalog::Catalog;
 use catalog::state::databases::{DatabaseRecord, Mode, is_available, is_consistent};
@@ -14,7 +14,6 @@ use keyspace::Keyspace;
 use shard::StateMachine;
 use shard::state_machine::State;
 use shard::state_machine::mapping::swap_receipt_slot;
-use std::collections::BTreeMap;
 use storage::Disk;
 use twophase::{Decision, TxId};
 
@@ -45,7 +44,7 @@ pub struct Plan {
     /// cluster.
     pub meta: Option<ReplicaReport>,
     /// The chosen replica of every shard; `None` if none survives.
-    pub shards: BTreeMap<GroupId, Option<ReplicaReport>>,
+    pub shards: OrdMap<GroupId, Option<ReplicaReport>>,
     /// The survivors' local groups, in the order given.
     pub local_groups: Vec<ReplicaReport>,
     /// The node whose replica of the available databases is kept, if one has its CRDT state.
@@ -55,14 +54,14 @@ pub struct Plan {
     /// The transactions that may be torn, oldest first.
     pub torn: Vec<TornTransaction>,
     /// The shards that may lack further transactions, which can't be named.
-    pub unchecked: BTreeMap<GroupId, Unchecked>,
+    pub unchecked: OrdMap<GroupId, Unchecked>,
     /// The problems that `storage` has found in the directories.
     pub warnings: Vec<String>,
     /// Whether a hash field has an expiry time.
     pub fields_expire: bool,
     options: Options,
-    decisions: BTreeMap<TxId, Decision>,
-    outcomes_at_gaps: BTreeMap<(GroupId, TxId), Decision>,
+    decisions: OrdMap<TxId, Decision>,
+    outcomes_at_gaps: OrdMap<(GroupId, TxId), Decision>,
 }
 
 /// A database that the catalog doesn't know.
@@ -124,7 +123,7 @@ impl Plan {
     /// Declares the databases that only the shards and local groups know. The catalog would otherwise give
     /// out their ids again.
     fn adopt_databases(&mut self) {
-        let mut unknown = BTreeMap::new();
+        let mut unknown = OrdMap::new();
         for report in self.shards.values().flatten().chain(&self.local_groups) {
             for id in report.keys.keys().filter(|id| !self.catalog.has_allocated_database(**id)) {
                 let mode = match (is_consistent(*id), is_available(*id)) {
@@ -155,12 +154,12 @@ impl<D: Disk> Survivors<D> {
             available_from: None,
             adopted: Vec::new(),
             torn: Vec::new(),
-            unchecked: BTreeMap::new(),
+            unchecked: OrdMap::new(),
             warnings: self.warnings(),
             fields_expire: false,
             options,
-            decisions: BTreeMap::new(),
-            outcomes_at_gaps: BTreeMap::new(),
+            decisions: OrdMap::new(),
+            outcomes_at_gaps: OrdMap::new(),
         };
         self.plan_shards(&mut plan, progress)?;
         if let Some(fence) = plan.catalog.swaps().fence() {
@@ -299,7 +298,7 @@ impl<D: Disk> Survivors<D> {
         // Damaged logs come last, so that the intact logs can supply the outcomes that were lost in gaps.
         chosen.sort_by_key(|(group, node)| node.reader.replicas[group].damaged.is_some());
         let (hash_key, skips_gaps) = (plan.catalog.hash_key(), !plan.options.stop_at_corruption);
-        let mut histories: BTreeMap<GroupId, History> = BTreeMap::new();
+        let mut histories: OrdMap<GroupId, History> = OrdMap::new();
         let mut ranges = Vec::new();
         for (group, node) in chosen {
             let slots = slots_of(&plan.catalog, group);

@@ -6,7 +6,7 @@ use crate::export::visit_keys;
 use crate::{Error, Plan, Progress, Survivors};
 use base::codec::Encode;
 use base::{
-    Entry, GroupId, HardState, Index, Membership, NodeId, Origin, Payload, ReplicaId, Revision, Term,
+    Entry, GroupId, HardState, Index, Membership, NodeId, OrdSet, Origin, Payload, ReplicaId, Revision, Term,
     UnixMillis,
 };
 use bytes::Bytes;
@@ -18,7 +18,6 @@ use shard::state_machine::State;
 use shard::state_machine::cold::offline::OfflineCache;
 use shard::state_machine::crdt::CrdtOp;
 use shard::state_machine::revisions::revision_floor;
-use std::collections::BTreeSet;
 use storage::{ChunkInfo, Disk, Identity, Op as DiskOp, SnapshotId, SnapshotRecord, Store};
 
 /// The size of a snapshot chunk, as a node writes them by default.
@@ -90,7 +89,7 @@ impl<D: Disk> Survivors<D> {
             copies.for_each(|id| keyspace.drop_database(id));
         }
         for own in others {
-            let wanted: BTreeSet<_> = plan.local_databases(own.node).collect();
+            let wanted: OrdSet<_> = plan.local_databases(own.node).collect();
             if !own.keys.keys().any(|id| wanted.contains(id)) {
                 continue;
             }

@@ -2,12 +2,11 @@
 //! replica may be older or newer than its neighbours'.
 
 use crate::survivors::{Survivor, Survivors};
-use base::{GroupId, Slot};
+use base::{GroupId, OrdMap, Slot};
 use catalog::state::Catalog;
 use routing::SlotRange;
 use shard::StateMachine;
 use shard::op::Split;
-use std::collections::BTreeMap;
 use storage::reader::Reader;
 use storage::{Disk, SnapshotId};
 
@@ -33,8 +32,8 @@ pub(crate) fn logged_splits(reader: &Reader<impl Disk>) -> Vec<LoggedSplit> {
 
 impl<D: Disk> Survivors<D> {
     /// The first slot of every shard that a split has created, as far as logs and snapshots tell.
-    pub(crate) fn children(&self) -> BTreeMap<GroupId, Slot> {
-        let mut children = BTreeMap::new();
+    pub(crate) fn children(&self) -> OrdMap<GroupId, Slot> {
+        let mut children = OrdMap::new();
         for node in &self.nodes {
             children.extend(node.splits.iter().map(|logged| (logged.split.child, logged.split.at)));
             for &group in node.reader.replicas.keys() {

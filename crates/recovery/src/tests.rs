@@ -5,7 +5,7 @@ use crate::export::visit_keys;
 use crate::rebuild::write_group;
 use crate::{Error, Options, Plan, Survivors};
 use base::{
-    DatabaseId, DatabaseIndex, Entry, GroupId, Index, MappingEpoch, NodeId, Payload, ReplicaId, Term,
+    DatabaseId, DatabaseIndex, Entry, GroupId, Index, MappingEpoch, NodeId, OrdMap, Payload, ReplicaId, Term,
     UnixMillis,
 };
 use catalog::CLUSTER_VERSION;
@@ -19,7 +19,6 @@ use shard::StateMachine;
 use shard::op::{BatchWriter, Op as ShardOp, Transaction};
 use shard::state_machine::State;
 use shard::state_machine::mapping::swap_receipt;
-use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::{Identity, Op, Store, WriteError};
 
@@ -33,9 +32,9 @@ fn open(disk: &MemoryDisk) -> Store<MemoryDisk> {
 }
 
 /// Small strings, and values of three kinds that span several chunks.
-fn values() -> BTreeMap<Vec<u8>, Value> {
+fn values() -> OrdMap<Vec<u8>, Value> {
     let elements = || (0..700).map(|number| format!("{number:x<1000}").into_bytes()).collect();
-    let mut values: BTreeMap<_, _> =
+    let mut values: OrdMap<_, _> =
         (0..50).map(|number| (format!("small-{number}").into_bytes(), Value::String(vec![b'v']))).collect();
     values.insert(b"string".into(), Value::String(vec![b's'; 700 << 10]));
     values.insert(b"list".into(), Value::List(elements()));
@@ -85,10 +84,10 @@ fn plan(disk: &MemoryDisk) -> (Survivors<MemoryDisk>, Plan) {
 }
 
 /// Recovers a node. Returns the plan, the new catalog, and the new shard's values.
-fn recover(disk: &MemoryDisk) -> (Plan, Catalog, BTreeMap<Vec<u8>, Value>) {
+fn recover(disk: &MemoryDisk) -> (Plan, Catalog, OrdMap<Vec<u8>, Value>) {
     let ((survivors, old), new) = (plan(disk), MemoryDisk::new("new"));
     survivors.rebuild(&old, &mut open(&new), (8, UnixMillis(0)), &mut |_, _| {}).unwrap();
-    let ((survivors, new), mut values) = (plan(&new), BTreeMap::new());
+    let ((survivors, new), mut values) = (plan(&new), OrdMap::new());
     visit_keys(survivors.load_shard(&new, SHARD, &mut |_, _| {}).unwrap(), |mut found| {
         if let Value::Set(members) = &mut found.value {
             members.sort_by_key(|member| {

@@ -8,11 +8,10 @@
 use crate::load::{ReplicaReport, SnapshotDamage};
 use crate::plan::Options;
 use base::codec::Decode;
-use base::{DatabaseId, Entry, GroupId, Payload, UnixMillis};
+use base::{DatabaseId, Entry, GroupId, OrdMap, OrdSet, Payload, UnixMillis};
 use bytes::Bytes;
 use shard::StateMachine;
 use shard::op::{BadBatch, BatchReader, Op};
-use std::collections::{BTreeMap, BTreeSet};
 use twophase::{Decision, Operation, Participants, Timestamp, TxId, TxnStatus};
 
 /// A transaction that has taken effect on some shards and may be missing on others.
@@ -25,7 +24,7 @@ pub struct TornTransaction {
     /// The shards that lack the transaction, or may have aborted it.
     pub missing: Vec<GroupId>,
     /// The keys that the transaction writes, as far as a surviving log has them. `None` is a whole database.
-    pub keys: BTreeSet<(DatabaseId, Option<Vec<u8>>)>,
+    pub keys: OrdSet<(DatabaseId, Option<Vec<u8>>)>,
     /// The shards that have the transaction, but on which its keys are unknown: a snapshot keeps only the
     /// outcome.
     pub without_keys: Vec<GroupId>,
@@ -53,7 +52,7 @@ pub enum Unchecked {
 /// The transactions that one shard has seen. A lost shard has an empty history.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    records: BTreeMap<TxId, Record>,
+    records: OrdMap<TxId, Record>,
     /// Transactions up to here may have been resolved and forgotten before the snapshot.
     forgotten_through: Timestamp,
     /// The shard may have inherited the writes of transactions up to here from its parent, whose records of
@@ -87,9 +86,9 @@ enum State {
 #[derive(Debug, Default)]
 pub(crate) struct Comparison {
     /// The outcome of every transaction that is prepared on some shard.
-    pub decisions: BTreeMap<TxId, Decision>,
+    pub decisions: OrdMap<TxId, Decision>,
     pub torn: Vec<TornTransaction>,
-    pub unchecked: BTreeMap<GroupId, Unchecked>,
+    pub unchecked: OrdMap<GroupId, Unchecked>,
 }
 
 impl History {
@@ -97,7 +96,7 @@ impl History {
         let table = machine.txns();
         let has_header = !damage.lost.contains(&0);
         let mut history = Self {
-            records: BTreeMap::new(),
+            records: OrdMap::new(),
             forgotten_through: if has_header { table.gc_watermark() } else { Timestamp::default() },
             inherited_through: Timestamp::default(),
             seen_through: table.low_watermark(),
@@ -204,14 +203,13 @@ impl History {
 
 /// Compares the histories of the surviving shards. `reports` has every shard, with `None` for a lost one.
 pub(crate) fn compare(
-    histories: &BTreeMap<GroupId, History>,
-    reports: &BTreeMap<GroupId, Option<ReplicaReport>>,
+    histories: &OrdMap<GroupId, History>,
+    reports: &OrdMap<GroupId, Option<ReplicaReport>>,
     options: Options,
 ) -> Comparison {
     let mut comparison = Comparison::default();
     let records = histories.values().flat_map(|history| &history.records);
-    let all: BTreeMap<TxId, &Participants> =
-        records.map(|(id, record)| (*id, &record.participants)).collect();
+    let all: OrdMap<TxId, &Participants> = records.map(|(id, record)| (*id, &record.participants)).collect();
     for (id, participants) in all {
         let mut parts = Parts::default();
         for shard in participants.iter() {
@@ -296,7 +294,7 @@ impl Parts {
 fn unchecked(
     shard: GroupId,
     report: Option<&ReplicaReport>,
-    histories: &BTreeMap<GroupId, History>,
+    histories: &OrdMap<GroupId, History>,
 ) -> Option<Unchecked> {
     let Some(report) = report else { return Some(Unchecked::Lost) };
     let history = &histories[&shard];

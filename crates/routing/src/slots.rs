@@ -1,12 +1,11 @@
 //! The slot map. Each split adds a boundary and raises the map's epoch; no boundary is ever removed.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, Slot, slot_of};
+use base::{GroupId, OrdMap, OrdSet, Slot, slot_of};
 use core::fmt;
 
 const SLOTS: usize = Slot::COUNT as usize;
@@ -129,7 +128,7 @@ impl SlotMap {
 
     /// Each shard's last slot. An operation on a whole database carries these to state the range that it
     /// expects each shard to have. Empty until the first split.
-    pub fn last_slots(&self) -> BTreeMap<GroupId, Slot> {
+    pub fn last_slots(&self) -> OrdMap<GroupId, Slot> {
         self.ranges().take_while(|_| self.has_splits()).map(|(range, group)| (group, range.last)).collect()
     }
 
@@ -157,7 +156,7 @@ impl SlotMap {
     }
 
     /// All groups that own slots.
-    pub fn groups(&self) -> BTreeSet<GroupId> {
+    pub fn groups(&self) -> OrdSet<GroupId> {
         self.ranges().map(|(_, group)| group).collect()
     }
 

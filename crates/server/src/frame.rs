@@ -13,8 +13,8 @@
 //!
 //! The checksum detects faulty hardware. It is no protection against tampering.
 
+use base::OrdMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use std::collections::BTreeMap;
 use std::fmt;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -109,13 +109,13 @@ pub struct FrameReader {
     bytes_max: usize,
     bytes_read: u64,
     /// The bodies that are arriving in fragments, by id: the whole length, and the bytes so far.
-    incomplete: BTreeMap<u32, (usize, Vec<u8>)>,
+    incomplete: OrdMap<u32, (usize, Vec<u8>)>,
 }
 
 impl FrameReader {
     /// Creates a reader for bodies of at most `bytes_max`.
     pub fn new(bytes_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), bytes_max, bytes_read: 0, incomplete: BTreeMap::new() }
+        Self { buffer: BytesMut::new(), bytes_max, bytes_read: 0, incomplete: OrdMap::new() }
     }
 
     /// The next complete frame, if any. A large frame isn't copied. A small frame is copied, because a part

@@ -14,11 +14,10 @@ use crate::random;
 use crate::stream::Stream;
 use crate::tls::NodeTls;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Duration, NodeId};
+use base::{Duration, NodeId, OrdMap};
 use bytes::Bytes;
 use node::api::{Addresses, JoinReply, JoinRequest, PeerAddress};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -99,7 +98,7 @@ pub async fn join_cluster(
     request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(Admission, Addresses), JoinError> {
     let secret = &settings.secret;
-    let mut last_errors = BTreeMap::new();
+    let mut last_errors = OrdMap::new();
     let mut rounds = 0;
     loop {
         let mut rejected_by = None;
@@ -323,7 +322,7 @@ impl Decode for Reply {
 #[derive(Debug, Default)]
 pub struct PendingJoins {
     last: Cell<u64>,
-    waiting: RefCell<BTreeMap<u64, oneshot::Sender<JoinReply>>>,
+    waiting: RefCell<OrdMap<u64, oneshot::Sender<JoinReply>>>,
 }
 
 /// An entry in `PendingJoins`, removed on drop.

@@ -21,13 +21,12 @@ use crate::inbound::Incoming;
 use crate::random;
 use crate::stream::{ReadHalf, Stream, WriteHalf, poll_send};
 use crate::tls::NodeTls;
-use base::{Duration, NodeId, Rng, Time};
+use base::{Duration, NodeId, OrdMap, Rng, Time};
 use bytes::Bytes;
 use keepalive::Keepalive;
 use node::api::{Input, PeerAddress};
 use send_queue::{SendQueue, Written};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -60,11 +59,11 @@ pub struct Links {
     secret: Secret,
     tls: Option<Arc<NodeTls>>,
     rng: RefCell<Rng>,
-    outgoing: RefCell<BTreeMap<NodeId, Rc<Link>>>,
+    outgoing: RefCell<OrdMap<NodeId, Rc<Link>>>,
     /// The random id of this process, and when it started.
     process: (u64, Time),
     /// Accepted connections.
-    pub(crate) incoming: RefCell<BTreeMap<NodeId, Rc<Incoming>>>,
+    pub(crate) incoming: RefCell<OrdMap<NodeId, Rc<Incoming>>>,
     /// The removed members from which the cluster needs nothing more.
     removed: RefCell<Vec<NodeId>>,
     /// Links with output queued in this round.

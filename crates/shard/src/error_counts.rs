@@ -1,6 +1,6 @@
 //! Counts error replies by their first word, for `INFO errorstats`.
 
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// The longest error name that gets its own counter, and the most distinct names that are counted.
 const ERROR_NAME_MAX: usize = 32;
@@ -19,14 +19,14 @@ pub(crate) fn error_name(reply: &[u8]) -> Option<&str> {
 
 /// Counts an error reply by its name.
 #[inline]
-pub fn count_error(errors: &mut BTreeMap<String, u64>, reply: &[u8]) {
+pub fn count_error(errors: &mut OrdMap<String, u64>, reply: &[u8]) {
     if let Some(name) = error_name(reply) {
         add_errors(errors, name, 1);
     }
 }
 
 /// Adds `count` errors of one name. Beyond `ERROR_NAMES_MAX` distinct names, a new name counts as ERR.
-pub fn add_errors(errors: &mut BTreeMap<String, u64>, name: &str, count: u64) {
+pub fn add_errors(errors: &mut OrdMap<String, u64>, name: &str, count: u64) {
     let has_room = errors.len() < ERROR_NAMES_MAX || errors.contains_key(name);
     *errors.entry(if has_room { name } else { "ERR" }.to_string()).or_default() += count;
 }

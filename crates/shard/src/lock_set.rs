@@ -3,10 +3,9 @@
 //! A lock covers one key, or this shard's part of a database if the operation accesses all of it.
 
 use crate::op::{FetchLevel, Invocation, Op, Transaction, WriteSet, decode_op, encode_op};
-use base::{DatabaseId, MappingEpoch};
+use base::{DatabaseId, MappingEpoch, OrdSet};
 use bytes::Bytes;
 use command::Scope;
-use std::collections::BTreeSet;
 use twophase::{Check, Lock, Locks, Mode, Part};
 
 /// A key in a database.
@@ -153,7 +152,7 @@ fn locks_of(transaction: &Transaction<'_>) -> Locks {
 pub fn write_part(condition: CommitCondition, mut transaction: Transaction<'_>) -> Part {
     let locks = locks_of(&transaction);
     let watched = std::mem::take(&mut transaction.watched);
-    let copied: BTreeSet<_> = transaction.write_set.iter().flat_map(WriteSet::copied_keys).collect();
+    let copied: OrdSet<_> = transaction.write_set.iter().flat_map(WriteSet::copied_keys).collect();
     transaction.watched.extend(watched.iter().filter(|it| copied.contains(&(it.database, it.key))).copied());
     let checks = watched.iter().map(|watched| Check {
         database: watched.database,

@@ -5,13 +5,12 @@
 //! depends only on the contents.
 
 use base::database::{BadDump, Database, ScanPosition};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, OrdMap, UnixMillis};
 use command::spec::Group;
 use command::{Context, Error, Scope, id};
 use keyspace::rdb::file::Key;
 use keyspace::{Keyspace, rdb};
 use resp::{Protocol, Writer};
-use std::collections::BTreeMap;
 
 /// The time at which commands run: before every expiry time.
 const EPOCH: UnixMillis = UnixMillis(0);
@@ -24,13 +23,13 @@ const PAGE_KEYS: usize = 256;
 pub struct Dataset {
     keyspace: Keyspace,
     /// The database behind each number that was used; SWAPDB exchanges two entries.
-    ids: BTreeMap<u64, DatabaseId>,
+    ids: OrdMap<u64, DatabaseId>,
     reply: Vec<u8>,
 }
 
 impl Default for Dataset {
     fn default() -> Self {
-        Self { keyspace: Keyspace::new([0, 0]), ids: BTreeMap::new(), reply: Vec::new() }
+        Self { keyspace: Keyspace::new([0, 0]), ids: OrdMap::new(), reply: Vec::new() }
     }
 }
 

@@ -15,15 +15,14 @@ use base::database::filters::FilterEdit;
 use base::database::{Database, ScanPosition};
 use base::meter::{MERGED_ELEMENT_BYTES, STORED_ELEMENT_BYTES};
 use base::{
-    DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, Payload, Revision, SessionId, Slot,
-    UnixMillis,
+    DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, OrdMap, Payload, Revision,
+    SessionId, Slot, UnixMillis,
 };
 use catalog::state::databases::is_available;
 use command::{Context, Spec, id};
 use resp::{Protocol, Writer};
 use routing::{SlotMap, SlotRange};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 
 mod batch;
 mod codec;
@@ -396,7 +395,7 @@ impl Transaction<'_> {
 
 /// Sets `last_slot` in every part from `slots`, if any part concerns a whole database and a shard has ever
 /// been split. A shard whose range ends elsewhere then rejects its part.
-pub fn expect_ranges(parts: &mut BTreeMap<GroupId, Transaction<'_>>, slots: &SlotMap) {
+pub fn expect_ranges(parts: &mut OrdMap<GroupId, Transaction<'_>>, slots: &SlotMap) {
     let is_whole = |part: &Transaction<'_>| {
         !part.listings.is_empty() || part.commands.iter().any(|it| it.spec.scope == command::Scope::Cluster)
     };
@@ -493,7 +492,7 @@ impl<'a> WriteSet<'a> {
     /// The bytes that the write set adds beyond its own size: padding, copies, decoded values and empty
     /// filters. `stored_bytes` gives the size of a key before the write set.
     pub fn implied_growth(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
-        let (mut sizes, mut growth) = (BTreeMap::new(), 0u64);
+        let (mut sizes, mut growth) = (OrdMap::new(), 0u64);
         for Mutation { database, key, action } in self.mutations() {
             let size_of =
                 |key| sizes.get(&(database, key)).copied().unwrap_or_else(|| stored_bytes(database, key));
@@ -520,7 +519,7 @@ impl<'a> WriteSet<'a> {
     /// size. Elements have metadata, and a change inside a string, a rename and a copy each send a whole
     /// value. `stored_bytes` gives a key's size.
     pub fn resent_bytes(&self, stored_bytes: impl Fn(DatabaseId, &[u8]) -> u64) -> u64 {
-        let (mut sizes, mut sum) = (BTreeMap::new(), 0u64);
+        let (mut sizes, mut sum) = (OrdMap::new(), 0u64);
         for mutation in self.mutations().filter(|it| is_available(it.database)) {
             sum = sum.saturating_add((mutation.stored_elements() * MERGED_ELEMENT_BYTES) as u64);
             let Mutation { database, key, action } = mutation;

@@ -21,7 +21,7 @@ use crate::spending::{History, Spending};
 use crate::state_machine::crdt::CrdtState;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
-use base::{Index, NodeId, Time, UnixMillis, invariant};
+use base::{Index, NodeId, OrdMap, Time, UnixMillis, invariant};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
@@ -29,7 +29,6 @@ use execute::Execution;
 use keyspace::{Keyspace, UndoLog};
 use receipts::Receipts;
 use sessions::{Admission, Session};
-use std::collections::BTreeMap;
 use twophase::{TxnStatus, TxnTable};
 
 mod access;
@@ -101,7 +100,7 @@ pub struct StateMachine {
     /// Databases flushed by resolved cross-shard transactions, which may also wake blocked clients.
     flushed: Vec<base::DatabaseId>,
     /// The deduplication state of each gateway.
-    sessions: BTreeMap<NodeId, Session>,
+    sessions: OrdMap<NodeId, Session>,
     /// The results of requests that gateways have forwarded for execution.
     receipts: Receipts,
     /// The search indexes that flushes have dropped.

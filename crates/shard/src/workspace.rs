@@ -20,7 +20,7 @@ use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
 use base::database::{Database, EventClasses};
 use base::meter::{Account, Allowance, Meter, check_request_bytes, request_bytes_max};
-use base::{DatabaseId, GroupId, Revision, UnixMillis};
+use base::{DatabaseId, GroupId, OrdMap, OrdSet, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
 use command::spec::Group;
@@ -33,7 +33,6 @@ use read_set::{FetchedKey, LoadedValues};
 use resp::Writer;
 use routing::SlotMap;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use view::RecordingView;
 use write_log::WriteLog;
 
@@ -76,7 +75,7 @@ pub struct Workspace {
     /// The number and size of the values read directly from local replicas that a value cache could make
     /// cold.
     peeked: LoadedValues,
-    answers: BTreeMap<Question, Bytes>,
+    answers: OrdMap<Question, Bytes>,
     /// Whether a script is running in the workspace.
     pub(crate) in_script: bool,
     /// Whether any execution has begun.
@@ -97,7 +96,7 @@ struct ExecutionState {
     writes: WriteLog,
     /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests. A
     /// repeated command gets the same answer, and is validated only once.
-    listings: BTreeMap<Question, (GroupId, (OwnedInvocation, UnixMillis, u64))>,
+    listings: OrdMap<Question, (GroupId, (OwnedInvocation, UnixMillis, u64))>,
     /// The size of the messages, emitted commands and partial results that wait for the commit.
     effect_bytes: usize,
     /// The commands that each shard executes in the commit of a job's page.
@@ -155,7 +154,7 @@ pub struct Layout {
     /// The hash fields that must not expire before the commit.
     pub field_checks: FieldChecks,
     /// The hashes that are exempt from `field_checks`, because a lock hides their fields' expiry from others.
-    pub locked_hashes: BTreeSet<DatabaseKey>,
+    pub locked_hashes: OrdSet<DatabaseKey>,
 }
 
 /// The reason why a command produced no reply.
@@ -185,7 +184,7 @@ impl ExecutionState {
             now,
             keyspace,
             writes,
-            listings: BTreeMap::new(),
+            listings: OrdMap::new(),
             effect_bytes: 0,
             deferred: Vec::new(),
             checkpoint: None,
@@ -202,7 +201,7 @@ impl Workspace {
     /// An empty workspace. `seed` determines the random choices of its commands.
     pub fn new(layout: Layout, seed: u64) -> Self {
         let execution = ExecutionState { is_spoiled: true, ..ExecutionState::new(&layout, UnixMillis(0)) };
-        let (keys, answers) = (KeyTable::new(layout.hash_key), BTreeMap::new());
+        let (keys, answers) = (KeyTable::new(layout.hash_key), OrdMap::new());
         Self {
             layout,
             seed,
@@ -564,7 +563,7 @@ impl Workspace {
     }
 
     /// The sub-transaction of every shard whose keys were read or written.
-    pub fn sub_transactions(&self) -> BTreeMap<GroupId, SubTransaction> {
+    pub fn sub_transactions(&self) -> OrdMap<GroupId, SubTransaction> {
         let mut parts = self.checkpoint_part();
         for loaded in self.keys.iter().filter(|loaded| loaded.is_touched.get() && !loaded.is_guess) {
             let FetchedKey { database, key, version, .. } = &loaded.fetched;

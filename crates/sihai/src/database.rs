@@ -2,11 +2,11 @@
 
 use crate::cli::Database;
 use crate::query::call;
+use base::OrdMap;
 use client::human::printable;
 use client::human::table;
 use client::{out, outln};
 use resp::Frame;
-use std::collections::BTreeMap;
 
 /// Sends the command and prints the reply.
 pub fn run(arguments: &Database) -> Result<(), String> {
@@ -50,8 +50,8 @@ fn render(reply: &Frame, name: &str) -> String {
 }
 
 /// Decodes a map, which RESP2 sends as a flat list of names and values.
-fn fields_of(row: &Frame) -> BTreeMap<String, String> {
-    let Frame::Array(items) = row else { return BTreeMap::new() };
+fn fields_of(row: &Frame) -> OrdMap<String, String> {
+    let Frame::Array(items) = row else { return OrdMap::new() };
     let (pairs, _) = items.as_chunks::<2>();
     pairs.iter().map(|[name, value]| (text_of(name), text_of(value))).collect()
 }

@@ -5,6 +5,7 @@ mod remove;
 use crate::cli::NodeArgs;
 use crate::endpoint::Endpoint;
 use crate::query::{fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
+use base::OrdSet;
 use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
 use client::human::{agreeing, duration, plural, printable};
@@ -12,7 +13,6 @@ use client::retry::Failure;
 use client::{errln, out, outln};
 use resp::ErrorKind;
 use status::json::{Group, Node, Report};
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -185,7 +185,7 @@ impl Wait {
 /// How many groups are moving, if any are, and what holds them up.
 pub(crate) fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Option<String> {
     let moving: Vec<&Group> = report.groups.iter().filter(|group| is_moving(group)).collect();
-    let mut causes = BTreeSet::new();
+    let mut causes = OrdSet::new();
     for group in &moving {
         if let Some(leader) = group.leader.filter(|leader| member(report, *leader).is_err()) {
             causes.insert(format!("; node {leader} must keep running"));

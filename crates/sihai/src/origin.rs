@@ -1,12 +1,12 @@
 //! The replication handshake: requests a full sync from a running Redis as a new replica does, or the rest of
 //! its stream after an interruption.
 
+use base::OrdMap;
 use client::connection::{Connection, Credentials};
 use client::retry::Failure;
 use client::tls::{Connector, ConnectorOptions};
 use client::url::Url;
 use resp::ErrorKind;
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ impl Origin {
 
     /// The origin's offset as [`Origin::offset`] gives it, and the number of keys in each database at that
     /// offset.
-    pub fn key_counts(&self, replid: &str) -> Option<(u64, BTreeMap<u64, u64>)> {
+    pub fn key_counts(&self, replid: &str) -> Option<(u64, OrdMap<u64, u64>)> {
         let info = self.info(b"default")?;
         let count = |line: &str| {
             let (database, rest) = line.strip_prefix("db")?.split_once(":keys=")?;

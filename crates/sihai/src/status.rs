@@ -4,11 +4,11 @@
 use crate::Exit;
 use crate::cli::{NodeArgs, Status};
 use crate::query::{fetch_json, gather_peer_reports, parse};
+use base::OrdMap;
 use client::human::{bytes, duration, plural, printable, table};
 use client::{out, outln};
 use status::health::{Assessment, Health, PeerReports, silence_ms};
 use status::json::{Group, Report};
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ fn available(report: &Report) -> String {
 /// A row for each member. Only a node itself reports its version.
 pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
     // The largest lag of each node's replicas; `None` unless all are known.
-    let mut lags: BTreeMap<u32, Option<u64>> = BTreeMap::new();
+    let mut lags: OrdMap<u32, Option<u64>> = OrdMap::new();
     for replica in report.groups.iter().flat_map(|group| &group.copies) {
         let most = lags.entry(replica.node).or_insert(Some(0));
         *most = most.zip(replica.lag).map(|(most, lag)| most.max(lag));
@@ -203,7 +203,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
 fn shards(report: &Report) -> String {
     type Placement = (Option<u32>, Vec<u32>, Vec<u32>, bool);
     let is_member = |id| report.nodes.iter().any(|node| node.id == id);
-    let mut by_placement: BTreeMap<Placement, Vec<u32>> = BTreeMap::new();
+    let mut by_placement: OrdMap<Placement, Vec<u32>> = OrdMap::new();
     for group in report.groups.iter().filter(|group| group.group > 0) {
         let on = |voter| {
             group.copies.iter().filter(|replica| replica.voter == voter).map(|replica| replica.node).collect()

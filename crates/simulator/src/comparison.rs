@@ -3,11 +3,10 @@
 //! finds bugs in the commands' handlers, which the model can't find because it shares those handlers.
 
 use crate::commands::{Action, Command, Generator, Keys, Request, render};
-use base::Rng;
+use base::{OrdSet, Rng};
 use client::connection::Connection;
 use command::Spec;
 use resp::Frame;
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ const LEFT_OUT_IN_TURN: [&str; 2] =
 pub struct Comparison {
     clients: Vec<[Connection; 2]>,
     /// The commands that this Redis has.
-    known: BTreeSet<Vec<u8>>,
+    known: OrdSet<Vec<u8>>,
     /// The number of requests that were compared.
     pub requests: u64,
     /// The rounds that ended early, since a node's EXEC aborted and Redis's didn't.

@@ -7,10 +7,9 @@ use crate::checkers::recovery::{self, Torn, Transfer, balance_key, receipt_key};
 use crate::faults::{Injector, PlannedFault};
 use crate::world::{MILLI, SECOND, Settings, World};
 use ::recovery::{Options, Plan};
-use base::{GroupId, Rng};
+use base::{GroupId, OrdMap, Rng};
 use node::Node;
 use resp::Frame;
-use std::collections::BTreeMap;
 
 const ACCOUNTS: u64 = 12;
 /// The time allowed for a cluster to become ready, and for a command to succeed.
@@ -186,13 +185,13 @@ fn call(world: &mut World<Node>, host: usize, commands: &[&str]) -> Result<Frame
 }
 
 /// All keys of database 0, with their integer values.
-fn read_all(world: &mut World<Node>, host: usize) -> Result<BTreeMap<String, i64>, String> {
+fn read_all(world: &mut World<Node>, host: usize) -> Result<OrdMap<String, i64>, String> {
     let texts = |reply: Frame| -> Vec<String> {
         let text =
             |element: &Frame| String::from_utf8_lossy(element.as_bytes().unwrap_or_default()).into_owned();
         reply.elements().unwrap_or_default().iter().map(text).collect()
     };
-    let mut found = BTreeMap::new();
+    let mut found = OrdMap::new();
     for keys in texts(call(world, host, &["KEYS *"])?).chunks(200) {
         let values = texts(call(world, host, &[&format!("MGET {}", keys.join(" "))])?);
         for (key, value) in keys.iter().zip(values) {

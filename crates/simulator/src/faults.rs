@@ -10,8 +10,7 @@ mod plan;
 use crate::checkers::status::DETECTION_TIME;
 use crate::history::WrongClocks;
 use crate::world::{MILLI, Program, World};
-use base::{GroupId, Term};
-use std::collections::BTreeMap;
+use base::{GroupId, OrdMap, Term};
 
 pub use plan::{Scope, Style, generate};
 
@@ -160,7 +159,7 @@ pub struct Injector {
     /// For each `NewLeader` fault: whether it has found its leader.
     has_target: Vec<bool>,
     /// For each group: the latest term whose leader a `NewLeader` fault has targeted.
-    last_hit_term: BTreeMap<GroupId, Term>,
+    last_hit_term: OrdMap<GroupId, Term>,
     /// When a fault last began or ended.
     changed_at: u64,
     /// When a fault last ended.

@@ -5,7 +5,7 @@
 //! Families are independent of each other and are checked separately.
 
 use crate::checkers::linearizability::Call;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 use std::fmt;
 
 /// The continuous backup.
@@ -279,7 +279,7 @@ pub struct Queues {
     /// All commands.
     pub calls: Vec<Operation<QueueAction>>,
     /// The calls whose client disconnected while they were in flight.
-    pub abandoned: BTreeSet<usize>,
+    pub abandoned: OrdSet<usize>,
     /// The replies that nodes sent to clients that had already disconnected.
     pub undelivered: Vec<Reply>,
 }
@@ -394,7 +394,7 @@ pub struct FinalRead {
     /// The counters' values.
     pub counts: Option<Vec<i64>>,
     /// The set's members.
-    pub members: Option<BTreeSet<u64>>,
+    pub members: Option<OrdSet<u64>>,
 }
 
 /// The history of the available database.
@@ -409,9 +409,9 @@ pub struct AvailableHistory {
     /// True once a client has requested `appendfsync everysec`.
     pub every_second: bool,
     /// For each host: the time until which its disk hangs.
-    pub hung_until: BTreeMap<usize, u64>,
+    pub hung_until: OrdMap<usize, u64>,
     /// The hosts whose node was removed, until their disks are erased.
-    pub removed_hosts: BTreeSet<usize>,
+    pub removed_hosts: OrdSet<usize>,
 }
 
 impl AvailableHistory {
@@ -562,7 +562,7 @@ pub struct PubSubHistory {
     /// Every connection that has subscribed.
     pub subscribers: Vec<Subscriber>,
     /// The highest acknowledged value of each counter.
-    pub counts: BTreeMap<u64, u64>,
+    pub counts: OrdMap<u64, u64>,
 }
 
 /// A published message.
@@ -586,5 +586,5 @@ pub struct Subscriber {
     /// The messages, in order of arrival.
     pub received: Vec<usize>,
     /// The counter values that it has read and that haven't been invalidated.
-    pub cached: BTreeMap<u64, u64>,
+    pub cached: OrdMap<u64, u64>,
 }

@@ -5,8 +5,7 @@
 use crate::checkers::{self, Violation};
 use crate::workload::{ClientEffect, Workload, WorkloadSet};
 use crate::world::{MILLI, SECOND};
-use base::Rng;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet, Rng};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -26,11 +25,11 @@ pub struct Clients {
     pub workload: Workload,
     addresses: Vec<SocketAddr>,
     started: Instant,
-    open: BTreeMap<usize, TcpStream>,
+    open: OrdMap<usize, TcpStream>,
     /// Connections that their clients have closed, with the bytes that have arrived on them since.
     abandoned: Vec<(usize, TcpStream, Vec<u8>)>,
     /// The time, the client and the token of each timer.
-    timers: BTreeSet<(u64, usize, u64)>,
+    timers: OrdSet<(u64, usize, u64)>,
     effects: Vec<ClientEffect>,
 }
 

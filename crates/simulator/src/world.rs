@@ -66,14 +66,14 @@ use crate::checkers::splits::Splits;
 use crate::faults::{Fault, Injector, PlannedFault, Style};
 use crate::workload::{ClientEffect, Workload, WorkloadSet};
 use archive::Archive;
-use base::{GroupId, NodeId, Rng};
+use base::{GroupId, NodeId, OrdMap, Rng};
 use bytes::Bytes;
 use connections::Connections;
 use hosts::Host;
 use links::Links;
 use node::api::{ArchiveRequest, ClientId, Config, Input, JoinReply, JoinRequest};
 use queue::Queue;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use trace::Trace;
 
 pub(crate) use disk::OFFLINE_CACHE;
@@ -102,7 +102,7 @@ pub struct Settings {
     /// Maps each host that joins as an extra engine to the host whose process it is part of. Engines share
     /// that host's wall clock and lose their disks with it. All other faults hit them individually, which is
     /// harsher than in a real process.
-    pub engines: BTreeMap<usize, usize>,
+    pub engines: OrdMap<usize, usize>,
     /// The zones, one letter for each host; empty for none.
     pub zones: &'static str,
     /// The links between hosts of different zones.
@@ -267,7 +267,7 @@ pub struct World<P: Program> {
     /// Runs script tasks synchronously. No state carries over from one script to the next.
     interpreter: shard::scripting::ScriptRunner,
     /// The host on which each node runs, or last ran.
-    host_of: BTreeMap<NodeId, usize>,
+    host_of: OrdMap<NodeId, usize>,
     links: Links,
     archive: Archive,
     connections: Connections,
@@ -326,7 +326,7 @@ impl<P: Program> World<P> {
             queue: Queue::default(),
             hosts: (0..settings.hosts).map(|host| Host::new(host, &settings, &mut hosts_rng)).collect(),
             interpreter: shard::scripting::ScriptRunner::default(),
-            host_of: BTreeMap::new(),
+            host_of: OrdMap::new(),
             links,
             archive: Archive::new(settings.seed),
             connections: Connections::new(workload.clients()),

@@ -1,10 +1,9 @@
 //! Derived figures and number formats that several renderers share, so that they agree.
 
 use crate::model::{GroupStatus, NodeStatus, Status};
-use base::{Index, NodeId};
+use base::{Index, NodeId, OrdMap, OrdSet};
 use catalog::settings::failover::ClusterEmulation;
 use env::faults::Fault;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The Redis version that is reported. Clients choose their commands by this version.
 pub const REDIS_VERSION: &str = "8.8.0";
@@ -76,7 +75,7 @@ pub(crate) fn leaderless(status: &Status) -> usize {
 
 /// Each zone, and whether the cluster would survive its loss: every group must keep a majority of working
 /// voters, among which one voter reaches all the others.
-pub(crate) fn zones(status: &Status) -> BTreeMap<&str, bool> {
+pub(crate) fn zones(status: &Status) -> OrdMap<&str, bool> {
     let receives = |one: &NodeStatus, other: &NodeStatus| !one.faults.contains(&Fault::Unheard(other.id));
     let works = |node: &NodeStatus| node.connected && !node.faults.iter().any(|it| it.is_of_disk());
     let may_be_lost = |zone| {
@@ -89,7 +88,7 @@ pub(crate) fn zones(status: &Status) -> BTreeMap<&str, bool> {
             })
         })
     };
-    let names: BTreeSet<&str> = status.nodes.iter().filter_map(|node| node.zone.as_deref()).collect();
+    let names: OrdSet<&str> = status.nodes.iter().filter_map(|node| node.zone.as_deref()).collect();
     names.into_iter().map(|zone| (zone, may_be_lost(zone))).collect()
 }
 

@@ -7,10 +7,10 @@ mod findings;
 mod links;
 
 use crate::json::{Group, Report};
+use base::OrdMap;
 use findings::Examination;
 pub use findings::{Finding, Problem};
 pub use links::silence_ms;
-use std::collections::BTreeMap;
 
 /// A cluster's health, as one of its nodes sees it, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +116,7 @@ fn describe(health: Health, findings: &[Finding]) -> Option<(String, Vec<String>
 /// Each group as its most advanced replica reports it. A node without a replica knows only the catalog's
 /// placement.
 fn actual_groups<'a>(report: &'a Report, reports: &[&'a Report]) -> Vec<&'a Group> {
-    let mut groups = BTreeMap::from_iter(report.groups.iter().map(|group| (group.group, group)));
+    let mut groups = OrdMap::from_iter(report.groups.iter().map(|group| (group.group, group)));
     let applied = |group: &Group| group.own.as_ref().map_or(0, |own| own.applied);
     for other in reports.iter().flat_map(|peer| &peer.groups) {
         if let Some(known) = groups.get_mut(&other.group).filter(|known| applied(known) < applied(other)) {

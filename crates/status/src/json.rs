@@ -649,7 +649,7 @@ impl Counters {
             clients: counters.clients,
             admission_waiting: counters.admission.waiting,
             admission_wait_ms: counters.admission.wait_ms,
-            errors: counters.errors.clone(),
+            errors: counters.errors.clone().into_iter().collect(),
         }
     }
 }

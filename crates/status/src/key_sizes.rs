@@ -1,7 +1,7 @@
 //! The histograms of `INFO keysizes`, with Redis's buckets: 0, and then one from each power of two on.
 
+use base::OrdMap;
 use base::database::Kind;
-use std::collections::BTreeMap;
 
 /// The types that have a histogram, with the names of their fields.
 const TYPES: [(Kind, &str); 5] = [
@@ -14,7 +14,7 @@ const TYPES: [(Kind, &str); 5] = [
 
 /// By database index and position in `TYPES`, the number of keys in each bucket.
 #[derive(Clone, Debug, Default)]
-pub struct KeySizes(BTreeMap<(u32, usize), BTreeMap<u64, f64>>);
+pub struct KeySizes(OrdMap<(u32, usize), OrdMap<u64, f64>>);
 
 impl KeySizes {
     /// Counts a key of a sample, which stands for `weight` keys.

@@ -6,13 +6,12 @@ use crate::info::info;
 use crate::json::{Report, status_json};
 use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, ReplicaStatus, Status};
 use crate::prometheus::metrics;
-use base::{GroupId, Index, NodeId, ReplicaId, Slot, Term, UnixMillis};
+use base::{GroupId, Index, NodeId, OrdMap, ReplicaId, Slot, Term, UnixMillis};
 use catalog::member::Addresses;
 use catalog::settings::failover::ClusterEmulation;
 use env::api::{Config, SystemStats};
 use env::stats::{Counters, ScriptStats};
 use resp::{Protocol, Writer};
-use std::collections::BTreeMap;
 
 fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
     NodeStatus {
@@ -122,7 +121,7 @@ fn sample_status() -> Status {
             clients: 1,
             connections: 5,
             commands: 70,
-            errors: BTreeMap::from([("ERR".to_string(), 2), ("NOQUORUM".to_string(), 1)]),
+            errors: OrdMap::from([("ERR".to_string(), 2), ("NOQUORUM".to_string(), 1)]),
             keyspace_hits: 6,
             ..Counters::default()
         },
@@ -454,7 +453,7 @@ fn metrics_are_valid_prometheus_text() {
         assert!(text.lines().any(|found| found == line), "{line} is missing in\n{text}");
     }
     assert!(!text.contains("sihai_copy_lag_entries{group=\"2\""), "only a leader knows");
-    let mut typed = BTreeMap::new();
+    let mut typed = OrdMap::new();
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# TYPE ") {
             let (name, kind) = rest.split_once(' ').expect("a kind");
@@ -469,7 +468,7 @@ fn metrics_are_valid_prometheus_text() {
     }
     assert!(typed.values().all(|given| *given), "{typed:?}");
     let mut odd = sample_status();
-    odd.counters.errors = BTreeMap::from([("a\"\\\n".to_string(), 1)]);
+    odd.counters.errors = OrdMap::from([("a\"\\\n".to_string(), 1)]);
     assert!(metrics(&odd).contains("sihai_errors_total{code=\"a\\\"\\\\\\n\"} 1\n"));
 }
 

@@ -7,8 +7,7 @@ use crate::mirror::segment_name;
 use crate::op::{Identity, UncertainTail, Warning};
 use crate::recovery_scan;
 use crate::snapshot::{self, ChunkTable};
-use base::{GroupId, Index, ReplicaId, Term};
-use std::collections::BTreeMap;
+use base::{GroupId, Index, OrdMap, ReplicaId, Term};
 use std::fmt;
 
 /// The result of a check.
@@ -29,7 +28,7 @@ pub struct CheckReport {
     /// The number of records, not counting second copies.
     pub records: u64,
     /// The replicas.
-    pub groups: BTreeMap<GroupId, GroupReport>,
+    pub groups: OrdMap<GroupId, GroupReport>,
     /// The problems found; empty if the data is sound.
     pub faults: Vec<Warning>,
 }

@@ -12,9 +12,8 @@ use crate::error::{ReadError, WriteError};
 use crate::op::{ChunkInfo, SnapshotId, SnapshotRecord, Warning};
 use crate::snapshot::{self, ChunkTable, Located};
 use crate::store::Store;
-use base::{GroupId, Index, Term};
+use base::{GroupId, Index, OrdMap, OrdSet, Term};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 type Key = (GroupId, SnapshotId);
@@ -191,10 +190,10 @@ impl<D: Disk> Store<D> {
 
     /// Removes the snapshot files that weren't opened. The records that make them obsolete must be durable.
     pub(crate) fn remove_orphans(&mut self) -> Result<(), WriteError> {
-        let named: BTreeSet<String> =
+        let named: OrdSet<String> =
             self.snapshots.keys().map(|key| snapshot::file_name(key.0, key.1)).collect();
         let groups = self.contents.groups.iter();
-        let damaged: BTreeSet<GroupId> =
+        let damaged: OrdSet<GroupId> =
             groups.filter(|(_, group)| group.damaged.is_some()).map(|(id, _)| *id).collect();
         self.mirrors.each("removing orphaned snapshots", |mirror| {
             for name in mirror.disk.list()? {
@@ -256,7 +255,7 @@ impl<D: Disk> Store<D> {
     /// error, which doesn't prove that the data is lost.
     fn open_files(&mut self, key: Key) -> io::Result<Option<(ChunkTable, Vec<usize>)>> {
         let name = snapshot::file_name(key.0, key.1);
-        let (mut tables, mut failed) = (BTreeMap::new(), None);
+        let (mut tables, mut failed) = (OrdMap::new(), None);
         for (nth, mirror) in self.mirrors.good.iter_mut().enumerate() {
             let opened = mirror.disk.open(&name);
             match opened.and_then(|file| Ok((ChunkTable::read(&file, key.0, key.1)?, file))) {
@@ -321,7 +320,7 @@ impl<D: Disk> Store<D> {
 
     /// Each group's newest partial snapshot, if it is newer than the complete one.
     fn partials_on_disk(&self) -> Vec<Key> {
-        let mut found: BTreeMap<GroupId, SnapshotId> = BTreeMap::new();
+        let mut found: OrdMap<GroupId, SnapshotId> = OrdMap::new();
         for mirror in &self.mirrors.good {
             let names = mirror.disk.list().unwrap_or_default();
             for (group, id) in names.iter().filter_map(|name| snapshot::of_file_name(name)) {

@@ -3,8 +3,8 @@
 
 use crate::op::{Identity, SnapshotRecord, UncertainTail};
 use crate::record::{Append, GroupCheckpoint};
-use base::{GroupId, HardState, Index, ReplicaId, Term, invariant};
-use std::collections::{BTreeMap, VecDeque};
+use base::{GroupId, HardState, Index, OrdMap, ReplicaId, Term, invariant};
+use std::collections::VecDeque;
 
 /// The location of an Append record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,9 +57,9 @@ pub struct Contents {
     /// The node that owns the directory.
     pub identity: Option<Identity>,
     /// The replicas.
-    pub groups: BTreeMap<GroupId, Group>,
+    pub groups: OrdMap<GroupId, Group>,
     /// The number of extents in each segment.
-    live_extents: BTreeMap<u32, u64>,
+    live_extents: OrdMap<u32, u64>,
 }
 
 impl Group {
@@ -148,7 +148,7 @@ impl Group {
     }
 }
 
-fn release(live_extents: &mut BTreeMap<u32, u64>, extent: &Extent) {
+fn release(live_extents: &mut OrdMap<u32, u64>, extent: &Extent) {
     let count = live_extents.get_mut(&extent.location.segment).expect("every extent is counted");
     *count -= 1;
 }

@@ -9,8 +9,7 @@
 //! - A synced file whose directory entry isn't durable is lost.
 
 use crate::disk::{DetachedFile, Disk, DiskFile, LockError};
-use base::Rng;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet, Rng};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
@@ -43,10 +42,10 @@ struct LockToken;
 #[derive(Debug, Default)]
 struct Shared {
     name: String,
-    files: BTreeMap<u64, Content>,
+    files: OrdMap<u64, Content>,
     next_id: u64,
-    live: BTreeMap<String, u64>,
-    durable: BTreeMap<String, u64>,
+    live: OrdMap<String, u64>,
+    durable: OrdMap<String, u64>,
     /// Directory changes since the last directory sync, in order.
     unsynced: Vec<Change>,
     holder: Weak<LockToken>,
@@ -76,13 +75,13 @@ struct Content {
     /// The highest offset ever written.
     written_through: usize,
     /// Sectors whose live and durable contents may differ.
-    dirty: BTreeSet<usize>,
+    dirty: OrdSet<usize>,
     /// The token that the file's detached handles share. It is alive while one of them is.
     detached: Weak<()>,
 }
 
 impl Change {
-    fn apply(&self, to: &mut BTreeMap<String, u64>) {
+    fn apply(&self, to: &mut OrdMap<String, u64>) {
         match self {
             Change::Create(name, id) => {
                 to.insert(name.clone(), *id);
@@ -251,7 +250,7 @@ impl MemoryDisk {
             change.apply(&mut durable);
         }
         shared.live.clone_from(&durable);
-        let names: BTreeSet<u64> = durable.values().copied().collect();
+        let names: OrdSet<u64> = durable.values().copied().collect();
         shared.durable = durable;
         shared.files.retain(|id, _| names.contains(id));
         shared.fault = None;
@@ -444,7 +443,7 @@ impl Disk for MemoryDisk {
         shared.operate()?;
         shared.durable = shared.live.clone();
         shared.unsynced.clear();
-        let named: BTreeSet<u64> = shared.live.values().copied().collect();
+        let named: OrdSet<u64> = shared.live.values().copied().collect();
         shared.files.retain(|id, content| named.contains(id) || content.detached.strong_count() > 0);
         Ok(())
     }

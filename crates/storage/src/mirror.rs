@@ -5,8 +5,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::WriteError;
 use crate::op::{SnapshotId, Warning};
 use crate::record::SANE_NUMBER_MAX;
-use base::GroupId;
-use std::collections::BTreeMap;
+use base::{GroupId, OrdMap};
 use std::io;
 
 /// One directory.
@@ -18,9 +17,9 @@ pub struct Mirror<D: Disk> {
     pub id: u32,
     /// The open log segments. A segment without any intact record may exist only on other mirrors, because
     /// copying it here could make this mirror unreadable too.
-    pub segments: BTreeMap<u32, D::File>,
+    pub segments: OrdMap<u32, D::File>,
     /// The open snapshot files.
-    pub snapshots: BTreeMap<(GroupId, SnapshotId), D::File>,
+    pub snapshots: OrdMap<(GroupId, SnapshotId), D::File>,
     /// The side file for unsynced writes, once there has been one.
     pub unsynced: Option<D::File>,
 }

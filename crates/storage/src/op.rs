@@ -1,8 +1,7 @@
 //! The types that the store and its owner exchange: options, operations, recovery results and write reports.
 
-use base::{Entry, GroupId, HardState, Index, Membership, NodeId, ReplicaId, Term};
+use base::{Entry, GroupId, HardState, Index, Membership, NodeId, OrdMap, ReplicaId, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// Store options. A directory may be reopened with different ones.
@@ -207,7 +206,7 @@ pub struct Recovery {
     /// The directory's identity; `None` if it is new.
     pub identity: Option<Identity>,
     /// The replicas stored here.
-    pub groups: BTreeMap<GroupId, RecoveredGroup>,
+    pub groups: OrdMap<GroupId, RecoveredGroup>,
     /// Messages for the operator about repaired, truncated or lost data.
     pub warnings: Vec<Warning>,
 }

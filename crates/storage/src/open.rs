@@ -14,8 +14,7 @@ use crate::segments::SPARE;
 use crate::snapshot;
 use crate::store::{Current, Store};
 use crate::unsynced::UNSYNCED_FILE;
-use base::{GroupId, Index};
-use std::collections::btree_map::{BTreeMap, Entry};
+use base::{GroupId, Index, OrdMap};
 use std::io;
 
 /// The buffer size for copying.
@@ -75,8 +74,9 @@ impl<D: Disk> Store<D> {
     /// Starts this incarnation's first segment, then cleans up.
     fn start(&mut self, seal: Option<Seal>, batch: u64, last_batch: Option<u64>) -> Result<(), WriteError> {
         for (number, file) in self.mirrors.good.iter().flat_map(|mirror| &mirror.segments) {
-            if let Entry::Vacant(length) = self.segments.entry(*number) {
-                length.insert(file.len().map_err(|error| WriteError::Fatal(error.to_string()))?);
+            if !self.segments.contains_key(number) {
+                self.segments
+                    .insert(*number, file.len().map_err(|error| WriteError::Fatal(error.to_string()))?);
             }
         }
         let last = self.segments.last_key_value().map_or(0, |(number, _)| *number);
@@ -156,7 +156,7 @@ impl<D: Disk> Store<D> {
 
     fn recovery(&mut self) -> Result<Recovery, WriteError> {
         let ids: Vec<GroupId> = self.contents.groups.keys().copied().collect();
-        let (mut groups, mut budget_bytes) = (BTreeMap::new(), self.options.recovered_bytes_max);
+        let (mut groups, mut budget_bytes) = (OrdMap::new(), self.options.recovered_bytes_max);
         for id in ids {
             let log = self.recover_log(id, &mut budget_bytes);
             if let Err(ReadError::Failed(why)) = log {
@@ -292,7 +292,7 @@ fn assemble<D: Disk>(
     members.append(&mut made);
     let mut good = Vec::new();
     for member in members {
-        let mut segments = BTreeMap::new();
+        let mut segments = OrdMap::new();
         for number in &member.segments {
             let file = member.disk.open(&segment_name(*number)).map_err(|error| OpenError::Io {
                 disk: member.disk.name(),
@@ -305,7 +305,7 @@ fn assemble<D: Disk>(
             disk: member.disk,
             id: member.mirror,
             segments,
-            snapshots: BTreeMap::new(),
+            snapshots: OrdMap::new(),
             unsynced: None,
         });
     }

@@ -13,9 +13,8 @@ use crate::salvage::{Salvage, Salvaged, SalvagedExtent};
 use crate::snapshot;
 use crate::store::read_append;
 use crate::unsynced::{UNSYNCED_FILE, entries_of};
-use base::{Entry, GroupId, Index, ReplicaId, Term};
+use base::{Entry, GroupId, Index, OrdMap, ReplicaId, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// The directories of one node, locked for reading.
 #[derive(Debug)]
@@ -27,7 +26,7 @@ pub struct Reader<D> {
     /// unreadable.
     pub identity: Option<Identity>,
     /// The node's replicas.
-    pub replicas: BTreeMap<GroupId, StoredReplica>,
+    pub replicas: OrdMap<GroupId, StoredReplica>,
     /// The problems found.
     pub warnings: Vec<Warning>,
 }
@@ -84,7 +83,7 @@ impl<D: Disk> Reader<D> {
         let mut unsynced =
             unsynced.max_by_key(|groups| groups.values().map(Vec::len).sum::<usize>()).unwrap_or_default();
         let Salvage(mut salvage) = replay.salvage.take().unwrap_or_default();
-        let mut replicas = BTreeMap::new();
+        let mut replicas = OrdMap::new();
         for (id, group) in &replay.contents.groups {
             let mut replica = StoredReplica::new(group, unsynced.remove(id).unwrap_or_default());
             replica.has_uncertain_tail |= dirs.missing;

@@ -12,7 +12,7 @@ use crate::record::{Body, HEADER_BYTES, Header, Kind};
 use crate::replay::{Replay, Segment};
 use crate::scan::{self, Scanner};
 use crate::segments::SPARE;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 use std::io;
 use std::ops::Range;
 
@@ -24,7 +24,7 @@ pub struct Candidate<D> {
     /// The directory's mirror id, or `UNNUMBERED`.
     pub mirror: u32,
     /// The numbers of the directory's segments.
-    pub segments: BTreeSet<u32>,
+    pub segments: OrdSet<u32>,
     /// The names of all files in the directory.
     pub files: Vec<String>,
     /// Whether the directory holds a log.
@@ -34,7 +34,7 @@ pub struct Candidate<D> {
     /// Whether an I/O error occurred while reading or repairing the directory.
     pub faulty: bool,
     /// The segments that couldn't be read, with their errors.
-    failed: BTreeMap<u32, io::Error>,
+    failed: OrdMap<u32, io::Error>,
 }
 
 /// The mirror id of a directory whose format file is missing or corrupt.
@@ -112,7 +112,7 @@ fn inspect<D: Disk>(mut disk: D) -> Result<Candidate<D>, (D, OpenError)> {
         in_use: format.in_use,
         probe: None,
         faulty: false,
-        failed: BTreeMap::new(),
+        failed: OrdMap::new(),
     };
     candidate.probe = candidate.probe();
     Ok(candidate)
@@ -255,7 +255,7 @@ pub fn scan_directories<D: Disk>(disks: Vec<D>) -> Result<RecoveryScan<D>, OpenE
         return without_log(candidates, unusable, warnings, mirror_max);
     };
     let (mut members, mut others) = (Vec::new(), Vec::new());
-    let mut seen = BTreeSet::new();
+    let mut seen = OrdSet::new();
     for candidate in candidates {
         let takes_part = candidate.in_use && best.mirrors.contains(&candidate.mirror);
         let is_best = candidate.probe.is_some() && candidate.disk.name() == best_name;
@@ -307,9 +307,8 @@ fn find_foreign_segment<D: Disk>(
     members: &mut [Candidate<D>],
     owner: Option<&Identity>,
 ) -> Option<OpenError> {
-    let numbers: BTreeSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
-    let has_two_salts =
-        |number| BTreeSet::from_iter(members.iter().filter_map(|it| it.salt(number))).len() > 1;
+    let numbers: OrdSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
+    let has_two_salts = |number| OrdSet::from_iter(members.iter().filter_map(|it| it.salt(number))).len() > 1;
     let number = numbers.into_iter().find(|number| members.len() > 1 && has_two_salts(*number))?;
     let foreign = members.iter_mut().find_map(|member| {
         let (theirs, ours) =
@@ -427,8 +426,8 @@ pub fn replay_into<D: Disk>(
     repair: bool,
     warnings: &mut Vec<Warning>,
 ) -> Replay {
-    let numbers: BTreeSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
-    let mut heads = BTreeMap::new();
+    let numbers: OrdSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
+    let mut heads = OrdMap::new();
     for number in &numbers {
         let head = read_head(members, *number);
         heads.insert(*number, head);

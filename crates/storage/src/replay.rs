@@ -15,8 +15,7 @@ use crate::op::Warning;
 use crate::record::{Body, Copies, Kind, Seal};
 use crate::salvage::Salvage;
 use crate::scan::{Scan, ScannedRecord, Scanner, SegmentHead};
-use base::{GroupId, Index, Term};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{GroupId, Index, OrdMap, OrdSet, Term};
 
 /// The state of a replay.
 #[derive(Debug, Default)]
@@ -64,7 +63,7 @@ pub struct Segment<'s, F> {
 struct BatchRecords {
     number: u64,
     /// The best copy of each record, by record number.
-    by_order: BTreeMap<u32, ScannedRecord>,
+    by_order: OrdMap<u32, ScannedRecord>,
     count: u32,
     /// The batch's offset, as far as it can be determined.
     start: u64,
@@ -74,16 +73,16 @@ struct BatchRecords {
 #[derive(Default)]
 struct Tail {
     /// Groups whose further entries are discarded.
-    blocked: BTreeSet<GroupId>,
+    blocked: OrdSet<GroupId>,
     /// Further entries of all groups are discarded.
     all_blocked: bool,
     /// An atomic marker was seen. Since part of the batch is lost, all entries after it are discarded.
     after_atomic_marker: bool,
     /// The last entry that may be lost, by group.
-    lost: BTreeMap<GroupId, Option<(Term, Index)>>,
+    lost: OrdMap<GroupId, Option<(Term, Index)>>,
     /// Each group's commit index before this batch, kept until the entries that the new commit index refers
     /// to are replayed.
-    commits: BTreeMap<GroupId, Index>,
+    commits: OrdMap<GroupId, Index>,
     /// An identity record in this batch is unreadable.
     identity_lost: bool,
 }
@@ -118,7 +117,7 @@ impl<F: DiskFile> Iterator for Batches<'_, F> {
         let first = self.next.as_ref().map(|item| item.header).or(mark)?;
         let mut batch = BatchRecords {
             number: first.batch,
-            by_order: BTreeMap::new(),
+            by_order: OrdMap::new(),
             count: first.count,
             start: self.last.1,
         };
@@ -264,7 +263,7 @@ impl Replay {
             ));
             self.contents.suspect_all();
         } else if is_checkpoint {
-            let mut named = BTreeSet::new();
+            let mut named = OrdSet::new();
             for item in batch.by_order.values() {
                 if item.header.kind == Kind::Group {
                     named.insert(item.header.group);

@@ -5,8 +5,7 @@
 use crate::index::Location;
 use crate::op::SnapshotRecord;
 use crate::record::Body;
-use base::{GroupId, Index, ReplicaId, Term};
-use std::collections::BTreeMap;
+use base::{GroupId, Index, OrdMap, ReplicaId, Term};
 
 /// The readable records of one replica.
 #[derive(Debug, Default)]
@@ -33,7 +32,7 @@ pub struct SalvagedExtent {
 
 /// The readable records of all replicas.
 #[derive(Debug, Default)]
-pub struct Salvage(pub BTreeMap<GroupId, Salvaged>);
+pub struct Salvage(pub OrdMap<GroupId, Salvaged>);
 
 impl Salvage {
     /// Takes the next valid record of a durable batch.

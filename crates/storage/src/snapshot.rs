@@ -6,9 +6,8 @@ use crate::copies::{self, Intact};
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
 use crate::op::{ChunkInfo, SnapshotId, SnapshotRecord};
-use base::{GroupId, Index, Term};
+use base::{GroupId, Index, OrdMap, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::io;
 
 /// The length of a chunk header.
@@ -34,7 +33,7 @@ pub fn of_file_name(name: &str) -> Option<(GroupId, SnapshotId)> {
 pub struct ChunkTable {
     /// By chunk number, in arrival order. A rewritten chunk doesn't hide the earlier version from a manifest
     /// that refers to it.
-    chunks: BTreeMap<u32, Vec<Located>>,
+    chunks: OrdMap<u32, Vec<Located>>,
     /// The offset for the next chunk.
     pub end: u64,
     /// Whether garbage may follow `end`. It must be truncated before the next chunk is written.

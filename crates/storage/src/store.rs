@@ -19,9 +19,8 @@ use crate::record::{Body, HEADER_BYTES, Header, Kind};
 use crate::snapshot::ChunkTable;
 use crate::unsynced::UnsyncedWrites;
 use base::codec::Encode;
-use base::{Entry, GroupId, HardState, Index, Term, invariant};
+use base::{Entry, GroupId, HardState, Index, OrdMap, OrdSet, Term, invariant};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// One node's durable state on one or several mirrors.
 #[derive(Debug)]
@@ -31,7 +30,7 @@ pub struct Store<D: Disk> {
     pub(crate) options: Options,
     pub(crate) current: Current,
     /// The length of every segment, the current one included.
-    pub(crate) segments: BTreeMap<u32, u64>,
+    pub(crate) segments: OrdMap<u32, u64>,
     /// The offset up to which the current segment's blocks have ever been written.
     pub(crate) written_through: u64,
     /// The length of the spare file, if there is one.
@@ -42,16 +41,16 @@ pub struct Store<D: Disk> {
     pub(crate) spare_wanted: bool,
     /// The length of the reserve file.
     pub(crate) reserve_bytes: u64,
-    pub(crate) snapshots: BTreeMap<(GroupId, SnapshotId), ChunkTable>,
+    pub(crate) snapshots: OrdMap<(GroupId, SnapshotId), ChunkTable>,
     /// Snapshots whose files are deleted once the batch that replaces them is durable.
     garbage: Vec<(GroupId, SnapshotId)>,
     /// During a write: the snapshots of a replica that the write drops, except those that it writes for the
     /// group's next replica.
-    dropped_snapshots: BTreeSet<(GroupId, SnapshotId)>,
+    dropped_snapshots: OrdSet<(GroupId, SnapshotId)>,
     /// Bytes of chunks written since the file was last synced.
-    pub(crate) unsynced_bytes: BTreeMap<(GroupId, SnapshotId), u64>,
+    pub(crate) unsynced_bytes: OrdMap<(GroupId, SnapshotId), u64>,
     /// Snapshot files created since the last directory sync.
-    pub(crate) unsynced_names: BTreeSet<(GroupId, SnapshotId)>,
+    pub(crate) unsynced_names: OrdSet<(GroupId, SnapshotId)>,
     pub(crate) batch: Batch,
     /// Acknowledged writes that aren't in the log yet.
     pub(crate) unsynced: UnsyncedWrites,
@@ -91,17 +90,17 @@ impl<D: Disk> Store<D> {
             contents,
             options,
             current: Current::default(),
-            segments: BTreeMap::new(),
+            segments: OrdMap::new(),
             written_through: 0,
             spare_bytes: None,
             spare_is_used: false,
             spare_wanted: true,
             reserve_bytes: 0,
-            snapshots: BTreeMap::new(),
+            snapshots: OrdMap::new(),
             garbage: Vec::new(),
-            dropped_snapshots: BTreeSet::new(),
-            unsynced_bytes: BTreeMap::new(),
-            unsynced_names: BTreeSet::new(),
+            dropped_snapshots: OrdSet::new(),
+            unsynced_bytes: OrdMap::new(),
+            unsynced_names: OrdSet::new(),
             batch: Batch::default(),
             unsynced: UnsyncedWrites::default(),
             failed: None,

@@ -15,9 +15,8 @@ use crate::mirror::{Mirror, read_all, recreate};
 use crate::op::Op;
 use crate::record::{Body, HEADER_BYTES, Header, Seal};
 use crate::store::{Store, op_bound};
-use base::{Entry, GroupId, HardState, Index, Term};
+use base::{Entry, GroupId, HardState, Index, OrdMap, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::io;
 
 /// The name of the side file.
@@ -29,7 +28,7 @@ const BYTES_MAX: u64 = 4 << 20;
 /// The operations that are buffered for the log's next batch.
 #[derive(Debug, Default)]
 pub struct UnsyncedWrites {
-    groups: BTreeMap<GroupId, PendingGroup>,
+    groups: OrdMap<GroupId, PendingGroup>,
     /// An upper bound on the buffered operations' size in the log.
     bound: u64,
     /// The length of the valid part of the side file.
@@ -123,7 +122,7 @@ impl<D: Disk> Store<D> {
     /// Encodes `ops` for the side file. Returns false unless each one appends at the end of its log or
     /// changes only a commit index.
     fn encode_unsynced<'o>(&mut self, ops: impl Iterator<Item = &'o Op>) -> bool {
-        let mut ends: BTreeMap<GroupId, (Index, Term)> = BTreeMap::new();
+        let mut ends: OrdMap<GroupId, (Index, Term)> = OrdMap::new();
         self.unsynced.batch.clear();
         for op in ops {
             match op {
@@ -189,8 +188,8 @@ impl<D: Disk> Store<D> {
 
 /// The entries of a side file that continue the log, up to the first record that is corrupt or belongs to
 /// another batch.
-pub(crate) fn entries_of(contents: &Contents, seal: Seal, bytes: &Bytes) -> BTreeMap<GroupId, Vec<Entry>> {
-    let mut found: BTreeMap<GroupId, Vec<Entry>> = BTreeMap::new();
+pub(crate) fn entries_of(contents: &Contents, seal: Seal, bytes: &Bytes) -> OrdMap<GroupId, Vec<Entry>> {
+    let mut found: OrdMap<GroupId, Vec<Entry>> = OrdMap::new();
     let mut offset = 0;
     while let Some(header) = bytes.get(offset..).and_then(Header::get) {
         let payload = offset + HEADER_BYTES..offset + HEADER_BYTES + header.payload_bytes as usize;

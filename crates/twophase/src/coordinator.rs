@@ -10,8 +10,7 @@ use crate::ids::{ReadId, Timestamp, TxId};
 use crate::locks::Locks;
 use crate::message::{Progress, Reply, ReplyBody, Request, RequestBody, Requester};
 use crate::operation::Check;
-use alloc::collections::{BTreeMap, BTreeSet};
-use base::{Core, GroupId, Outbox, Time, UnixMillis};
+use base::{Core, GroupId, OrdMap, OrdSet, Outbox, Time, UnixMillis};
 use bytes::Bytes;
 use reads::PendingRead;
 use resolving::Resolving;
@@ -48,7 +47,7 @@ pub enum Input {
         /// The node's id for the transaction. Must be unique while it is in flight.
         ticket: u64,
         /// Each shard's part.
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         /// The latest time at which the client gets a reply.
         deadline: Time,
         /// If set, the deadline ends only the retries: the coordinator keeps querying until it knows the
@@ -61,7 +60,7 @@ pub enum Input {
         /// The node's id for the freeze. Must be unique while it is in flight.
         ticket: u64,
         /// The locks to hold on each shard.
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         /// The latest time at which the node gets the outcome.
         deadline: Time,
     },
@@ -74,7 +73,7 @@ pub enum Input {
         /// The node's id for the transaction. Must be unique while it is in flight.
         ticket: u64,
         /// Each shard's part.
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         /// The latest time at which the client gets a reply.
         deadline: Time,
         /// As in [`Input::Begin`].
@@ -103,7 +102,7 @@ pub enum Input {
         /// The node's id for the read. Must be unique while it is in flight.
         ticket: u64,
         /// Each shard's query.
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         /// Whether the read may take longer than a lock window lasts. Such a read takes its locks through the
         /// log after one failed attempt, since a retry would fail at the same cost.
         is_costly: bool,
@@ -139,7 +138,7 @@ pub enum Effect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Committed, with each shard's result.
-    Done(BTreeMap<GroupId, Bytes>),
+    Done(OrdMap<GroupId, Bytes>),
     /// Not executed: a key that was watched or read has changed.
     Conflict,
     /// Not executed: a shard rejected its operations. Carries the error for the client.
@@ -189,19 +188,19 @@ pub struct Coordinator {
     clock: HybridClock,
     /// The last sequence number issued.
     sequence: u64,
-    transactions: BTreeMap<u64, Transaction>,
+    transactions: OrdMap<u64, Transaction>,
     /// The ticket of each attempt in flight.
-    attempts: BTreeMap<TxId, u64>,
-    reads: BTreeMap<u64, PendingRead>,
-    read_attempts: BTreeMap<ReadId, u64>,
+    attempts: OrdMap<TxId, u64>,
+    reads: OrdMap<u64, PendingRead>,
+    read_attempts: OrdMap<ReadId, u64>,
     /// The tickets of the reads that a shard has refused with `NoRoom`. They are retried a few at a time.
-    refused_reads: BTreeSet<u64>,
+    refused_reads: OrdSet<u64>,
     /// The latest time at which the oldest of `refused_reads` is retried.
     next_turn: Time,
-    resolving: BTreeMap<TxId, Resolving>,
+    resolving: OrdMap<TxId, Resolving>,
     /// Committed freezes whose locks are still held, by ticket.
-    frozen: BTreeMap<u64, Frozen>,
-    timers: BTreeSet<(Time, Timer)>,
+    frozen: OrdMap<u64, Frozen>,
+    timers: OrdSet<(Time, Timer)>,
     counters: Counters,
 }
 
@@ -220,15 +219,15 @@ impl Coordinator {
             clock: HybridClock::default(),
             config,
             sequence: 0,
-            transactions: BTreeMap::new(),
-            attempts: BTreeMap::new(),
-            reads: BTreeMap::new(),
-            read_attempts: BTreeMap::new(),
-            refused_reads: BTreeSet::new(),
+            transactions: OrdMap::new(),
+            attempts: OrdMap::new(),
+            reads: OrdMap::new(),
+            read_attempts: OrdMap::new(),
+            refused_reads: OrdSet::new(),
             next_turn: Time::ZERO,
-            resolving: BTreeMap::new(),
-            frozen: BTreeMap::new(),
-            timers: BTreeSet::new(),
+            resolving: OrdMap::new(),
+            frozen: OrdMap::new(),
+            timers: OrdSet::new(),
             counters: Counters::default(),
         }
     }
@@ -258,7 +257,7 @@ impl Coordinator {
         self.read_attempts.get(&id).copied()
     }
 
-    fn exceeded_limit(&self, parts: &BTreeMap<GroupId, Part>) -> Option<Limit> {
+    fn exceeded_limit(&self, parts: &OrdMap<GroupId, Part>) -> Option<Limit> {
         let locks: usize = parts.values().map(|part| part.locks.len() + part.checks.len()).sum();
         let bytes: usize = parts.values().map(|part| part.operations.len()).sum();
         if parts.len() > self.config.participants_max {
@@ -331,7 +330,7 @@ impl Core for Coordinator {
             }
             Input::Cancel { ticket } => self.cancel(now, ticket, out),
             Input::Renew { ticket, is_long } => self.renew(ticket, is_long, out),
-            Input::Unfreeze { ticket } => self.unfreeze(now, ticket, &mut BTreeMap::new(), out),
+            Input::Unfreeze { ticket } => self.unfreeze(now, ticket, &mut OrdMap::new(), out),
             Input::Read { ticket, parts, is_costly, can_validate, deadline } => {
                 self.counters.reads += 1;
                 let tries = if is_costly { 1 } else { self.config.read_tries };

@@ -2,11 +2,10 @@
 //! DBSIZE, SCAN, RANDOMKEY and FLUSHALL). A key lock implies an intention lock on its database (Gray and
 //! others, "Granularity of Locks", 1975).
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use base::DatabaseId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, OrdMap};
 use bytes::Bytes;
 
 /// A set of at least this many key locks is searched in place. Indexing each key would cost more than the
@@ -46,18 +45,18 @@ pub struct Locks(Arc<Vec<Lock>>);
 /// Locks indexed by key and database, with their owners. Insertion doesn't check for conflicts; callers do.
 #[derive(Clone, Debug)]
 pub struct LockTable<O> {
-    databases: BTreeMap<DatabaseId, DatabaseLocks<O>>,
+    databases: OrdMap<DatabaseId, DatabaseLocks<O>>,
     /// Large sets of key locks, which aren't in `databases`.
     unindexed: Vec<(O, Locks)>,
 }
 
 #[derive(Clone, Debug)]
 struct DatabaseLocks<O> {
-    whole: BTreeMap<O, Mode>,
+    whole: OrdMap<O, Mode>,
     /// Holders are a `Vec` because nearly every key has just one, and a map would take ten times the memory.
-    keys: BTreeMap<Bytes, Vec<(O, Mode)>>,
+    keys: OrdMap<Bytes, Vec<(O, Mode)>>,
     /// The strongest mode in which each owner holds some key.
-    intentions: BTreeMap<O, Mode>,
+    intentions: OrdMap<O, Mode>,
 }
 
 impl Mode {
@@ -153,13 +152,13 @@ impl Locks {
 
 impl<O> Default for LockTable<O> {
     fn default() -> Self {
-        Self { databases: BTreeMap::new(), unindexed: Vec::new() }
+        Self { databases: OrdMap::new(), unindexed: Vec::new() }
     }
 }
 
 impl<O> Default for DatabaseLocks<O> {
     fn default() -> Self {
-        Self { whole: BTreeMap::new(), keys: BTreeMap::new(), intentions: BTreeMap::new() }
+        Self { whole: OrdMap::new(), keys: OrdMap::new(), intentions: OrdMap::new() }
     }
 }
 
@@ -287,7 +286,7 @@ impl<O: Ord + Copy> LockTable<O> {
     }
 }
 
-fn raise<O: Ord>(holders: &mut BTreeMap<O, Mode>, owner: O, mode: Mode) {
+fn raise<O: Ord>(holders: &mut OrdMap<O, Mode>, owner: O, mode: Mode) {
     let held = holders.entry(owner).or_insert(mode);
     *held = (*held).max(mode);
 }

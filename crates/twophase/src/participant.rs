@@ -15,9 +15,8 @@ use crate::message::{Rejection, Reply, ReplyBody, Request, RequestBody, Requeste
 use crate::operation::{Decision, Operation, Prepare};
 use crate::table::{TxnStatus, TxnTable};
 use admission::Queue;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{DatabaseId, GroupId, Outbox, Time};
+use base::{DatabaseId, GroupId, OrdMap, OrdSet, Outbox, Time};
 use bytes::Bytes;
 pub use interface::{Counters, Effect, Input, Window};
 use reads::Reads;
@@ -45,19 +44,19 @@ pub struct Participant {
     /// Counts arriving reads and transactions, to order them.
     arrivals: u64,
     /// Operations that are proposed but not applied, by token.
-    proposals: BTreeMap<u64, Proposal>,
+    proposals: OrdMap<u64, Proposal>,
     /// Prepares that are proposed but not applied, with the locks that they will take.
-    preparing: BTreeMap<TxId, Locks>,
+    preparing: OrdMap<TxId, Locks>,
     reserved: LockTable<TxId>,
     /// The last proposed Prepare that takes over a freeze's locks without a gap.
     last_handover: Option<TxId>,
     /// Outcomes that are proposed but not applied, with the requesters awaiting confirmation.
-    resolving: BTreeMap<TxId, BTreeSet<Requester>>,
+    resolving: OrdMap<TxId, OrdSet<Requester>>,
     queue: Queue,
     reads: Reads,
     /// The recovery state of each prepared transaction.
-    prepared: BTreeMap<TxId, PreparedTxn>,
-    timers: BTreeSet<(Time, TxId)>,
+    prepared: OrdMap<TxId, PreparedTxn>,
+    timers: OrdSet<(Time, TxId)>,
     watermarks: Watermarks,
     /// Locks were released since the last flush.
     freed: bool,
@@ -81,15 +80,15 @@ impl Participant {
             is_leader: false,
             next_token: 0,
             arrivals: 0,
-            proposals: BTreeMap::new(),
-            preparing: BTreeMap::new(),
+            proposals: OrdMap::new(),
+            preparing: OrdMap::new(),
             reserved: LockTable::default(),
             last_handover: None,
-            resolving: BTreeMap::new(),
+            resolving: OrdMap::new(),
             queue: Queue::default(),
             reads: Reads::default(),
-            prepared: BTreeMap::new(),
-            timers: BTreeSet::new(),
+            prepared: OrdMap::new(),
+            timers: OrdSet::new(),
             watermarks: Watermarks::default(),
             freed: false,
             counters: Counters::default(),
@@ -377,7 +376,7 @@ impl Participant {
             | TxnStatus::Forgotten(_) => false,
         };
         if changes {
-            self.resolving.insert(id, BTreeSet::from([from]));
+            self.resolving.insert(id, OrdSet::from([from]));
             self.freed = true;
             let operation = Operation::Resolve { id, participants, decision, has_results };
             self.propose(Proposal::Resolve { id }, operation, out);

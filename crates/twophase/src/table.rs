@@ -8,8 +8,7 @@ use crate::ids::{Participants, Timestamp, TxId};
 use crate::locks::{LockTable, Locks, Mode};
 use crate::operation::{Decision, Operation, Prepare};
 use crate::shard::Shard;
-use alloc::collections::BTreeMap;
-use base::DatabaseId;
+use base::{DatabaseId, OrdMap};
 use bytes::Bytes;
 
 /// The snapshot encoding.
@@ -18,7 +17,7 @@ mod snapshot;
 /// One shard's records of the transactions that aren't yet garbage-collected.
 #[derive(Clone, Debug)]
 pub struct TxnTable<U> {
-    records: BTreeMap<TxId, Record<U>>,
+    records: OrdMap<TxId, Record<U>>,
     /// The locks of prepared transactions. Derived from the records.
     locks: LockTable<TxId>,
     /// The number of prepared transactions. Derived from the records.
@@ -85,7 +84,7 @@ pub enum TxnStatus {
 impl<U> Default for TxnTable<U> {
     fn default() -> Self {
         Self {
-            records: BTreeMap::new(),
+            records: OrdMap::new(),
             locks: LockTable::default(),
             prepared: 0,
             low_watermark: Timestamp(0),
@@ -341,13 +340,11 @@ impl<U> TxnTable<U> {
         let oldest = if base::bug!(self.bugs.floor_over_prepared) { None } else { oldest };
         self.low_watermark = self.low_watermark.max(low_watermark.min(oldest.unwrap_or(low_watermark)));
         self.gc_watermark = self.gc_watermark.max(gc_watermark.min(self.low_watermark));
-        while let Some(first) = self.records.first_entry() {
-            if first.key().timestamp > self.gc_watermark
-                || matches!(first.get().state, State::Prepared { .. })
-            {
+        while let Some((id, record)) = self.records.first_key_value() {
+            if id.timestamp > self.gc_watermark || matches!(record.state, State::Prepared { .. }) {
                 break;
             }
-            first.remove();
+            self.records.pop_first();
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::Replicator;
 use crate::local::{local_machine, local_store};
-use base::{Dot, Dots, Duration, NodeId, Time};
+use base::{Dot, Dots, Duration, NodeId, OrdSet, Time};
 use catalog::Catalog;
 use crdt::Store;
 use env::Env;
@@ -11,7 +11,6 @@ use gossip::PeerState;
 use multiraft::MultiRaft;
 use status::model::{AvailableStatus, PeerLag};
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 /// The maximum number of samples in `Replicator::write_times`.
 const SAMPLES_MAX: usize = 4096;
@@ -31,7 +30,7 @@ impl Replicator {
         let has_it = |state: &PeerState| state.context.contiguous_end(through.origin) >= through.sequence;
         let nodes =
             self.active_peer_states(env, raft).filter(|(_, state)| has_it(state)).map(|(node, _)| node);
-        nodes.chain([env.me()]).map(|node| raft.replicas().host_of(node)).collect::<BTreeSet<_>>().len() - 1
+        nodes.chain([env.me()]).map(|node| raft.replicas().host_of(node)).collect::<OrdSet<_>>().len() - 1
     }
 
     /// Whether some remaining peer has everything that this node had when it was ready to exit, and all its

@@ -2,10 +2,10 @@
 
 use super::{Condition, Inventory, Listed, Series, StoredFull};
 use crate::format::{BLOCK_COUNT, CONTINUOUS, MANIFEST, Manifest, ONCE};
+use base::OrdSet;
 use base::codec::Decode;
 use bytes::Bytes;
 use env::api::{ArchiveError, Extent};
-use std::collections::BTreeSet;
 
 /// A store whose objects can be listed. An error means that the request to the store has failed.
 pub trait Browse {
@@ -84,7 +84,7 @@ pub fn audit(store: &dyn Browse, extent: &Extent) -> Result<(), ArchiveError> {
     }
     let log = Inventory::new(store.list(&format!("{name}/log/"), &format!("{name}/log/{first:010}"))?);
     let stored = log.series.iter().flat_map(|it| &it.segments).filter(|it| it.object.bytes > 0);
-    let stored: BTreeSet<u64> = stored.map(|it| it.number).collect();
+    let stored: OrdSet<u64> = stored.map(|it| it.number).collect();
     match (first..extent.segments).find(|number| !stored.contains(number)) {
         Some(number) => Err(ArchiveError::Missing(series.missing_segment(number))),
         None => Ok(()),
@@ -121,7 +121,7 @@ impl StoredFull {
 
     fn find_blocks(&self, manifest: &Manifest) -> Condition {
         let stored = self.objects.iter().filter(|object| object.bytes > 0).map(|object| object.name.as_str());
-        let stored: BTreeSet<&str> = stored.collect();
+        let stored: OrdSet<&str> = stored.collect();
         let mut blocks = manifest.parts.iter().flat_map(|part| part.block_names(&self.name));
         match blocks.find(|block| !stored.contains(block.as_str())) {
             Some(block) => Condition::Faulty(format!("{block} is missing")),

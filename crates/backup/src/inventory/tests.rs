@@ -58,7 +58,7 @@ impl Store {
         let inventory = Inventory::read(self).unwrap();
         let expired = inventory.expired(scope, UnixMillis(cutoff), UnixMillis(now));
         let position = |object: &&Listed| NAMES.iter().position(|name| *name == object.name).unwrap_or(99);
-        BTreeSet::from_iter(expired.iter().map(position)).into_iter().collect()
+        OrdSet::from_iter(expired.iter().map(position)).into_iter().collect()
     }
 }
 

@@ -3,11 +3,11 @@
 use super::{Decode, DecodeError, Decoder, Encode, Encoder};
 use crate::database::ScanPosition;
 use crate::{
-    DatabaseId, DatabaseIndex, Duration, GroupId, Index, JobId, MappingEpoch, NodeId, Revision, SessionId,
-    Slot, Term, Time, UnixMillis,
+    DatabaseId, DatabaseIndex, Duration, GroupId, Index, JobId, MappingEpoch, NodeId, OrdMap, OrdSet,
+    Revision, SessionId, Slot, Term, Time, UnixMillis,
 };
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -65,33 +65,41 @@ impl<T: Encode> Encode for &T {
     }
 }
 
-impl<T: Encode> Encode for BTreeSet<T> {
+impl<T: Encode> Encode for OrdSet<T> {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.list(self.iter());
     }
 }
 
-impl<T: Decode + Ord> Decode for BTreeSet<T> {
+impl<T: Decode + Ord> Decode for OrdSet<T> {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         from.list::<T>().map(Self::from_iter)
     }
 }
 
-impl<K: Encode, V: Encode> Encode for BTreeMap<K, V> {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.len() as u32);
-        for (key, value) in self {
-            key.encode(to);
-            value.encode(to);
+/// A map is encoded as the list of its entries.
+macro_rules! map_codec {
+    ($map:ident) => {
+        impl<K: Encode, V: Encode> Encode for $map<K, V> {
+            fn encode(&self, to: &mut Encoder<'_>) {
+                to.u32(self.len() as u32);
+                for (key, value) in self {
+                    key.encode(to);
+                    value.encode(to);
+                }
+            }
         }
-    }
+
+        impl<K: Decode + Ord, V: Decode> Decode for $map<K, V> {
+            fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+                from.list::<(K, V)>().map(Self::from_iter)
+            }
+        }
+    };
 }
 
-impl<K: Decode + Ord, V: Decode> Decode for BTreeMap<K, V> {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        from.list::<(K, V)>().map(Self::from_iter)
-    }
-}
+map_codec!(BTreeMap);
+map_codec!(OrdMap);
 
 crate::codec!(NodeId { 0 }, GroupId { 0 }, DatabaseId { 0 }, DatabaseIndex { 0 }, JobId { 0 });
 crate::codec!(Index { 0 }, Term { 0 }, Revision { 0 }, UnixMillis { 0 }, MappingEpoch { 0 });

@@ -75,7 +75,7 @@ impl<K, V> OrdMap<K, V> {
         Keys(self.into_iter())
     }
 
-    pub fn into_values(self) -> impl DoubleEndedIterator<Item = V> {
+    pub fn into_values(self) -> impl DoubleEndedIterator<Item = V> + ExactSizeIterator {
         self.into_iter().map(|(_, value)| value)
     }
 

@@ -3,6 +3,7 @@
 use super::iter::Keys;
 use super::map::{Iter, OrdMap};
 use core::borrow::Borrow;
+use core::cmp::Ordering;
 use core::fmt;
 use core::ops::RangeBounds;
 
@@ -111,6 +112,18 @@ impl<T> Default for OrdSet<T> {
 impl<T: fmt::Debug> fmt::Debug for OrdSet<T> {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.debug_set().entries(self).finish()
+    }
+}
+
+impl<T: Ord> Ord for OrdSet<T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.iter().cmp(other)
+    }
+}
+
+impl<T: Ord> PartialOrd for OrdSet<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -7,8 +7,7 @@ use super::{Decision, Measurements, Reason, Thresholds, pressure};
 use crate::state::Catalog;
 use crate::state::moves::{Constraints, Move};
 use crate::state::placement::Placement;
-use base::{GroupId, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{GroupId, NodeId, OrdMap, OrdSet};
 
 /// Nodes whose loads are this close to the mean are left alone.
 const TOLERANCE: f64 = 0.1;
@@ -24,8 +23,8 @@ const MOVES_MAX: usize = 32;
 
 /// The weights of shards on nodes.
 pub(super) struct Loads {
-    weights: BTreeMap<GroupId, f64>,
-    nodes: BTreeMap<NodeId, Node>,
+    weights: OrdMap<GroupId, f64>,
+    nodes: OrdMap<NodeId, Node>,
     margin: f64,
     is_pressed: bool,
 }
@@ -33,7 +32,7 @@ pub(super) struct Loads {
 struct Node {
     capacity: f64,
     load: f64,
-    shards: BTreeSet<GroupId>,
+    shards: OrdSet<GroupId>,
 }
 
 /// Evens out the bytes, relative to each node's memory.
@@ -44,19 +43,19 @@ pub(super) fn of_replicas(
 ) -> Vec<Decision> {
     let (constraints, mut placements) = (Constraints::of(catalog), catalog.placement().clone());
     let mut loads = Loads::of_bytes(catalog, measured, thresholds);
-    let mut room = BTreeMap::from_iter(measured.nodes.iter().map(|(id, node)| (*id, node.room_bytes)));
+    let mut room = OrdMap::from_iter(measured.nodes.iter().map(|(id, node)| (*id, node.room_bytes)));
     let is_large = |shard: GroupId| measured.shards[&shard].bytes > thresholds.base_bytes;
-    let mut moving: BTreeSet<GroupId> =
+    let mut moving: OrdSet<GroupId> =
         measured.shards.iter().filter(|(_, shard)| !shard.is_settled).map(|(id, _)| *id).collect();
     let mut decisions = Vec::new();
     while decisions.len() < MOVES_MAX {
-        let mut transfers = BTreeMap::<NodeId, usize>::new();
+        let mut transfers = OrdMap::<NodeId, usize>::new();
         for node in moving.iter().filter(|it| is_large(**it)).flat_map(|it| nodes_of(&placements[it])) {
             *transfers.entry(node).or_default() += 1;
         }
         // Prefer sets of nodes that are in use: each new set is another way for a few failures to stop a
         // shard.
-        let in_use: BTreeSet<BTreeSet<NodeId>> =
+        let in_use: OrdSet<OrdSet<NodeId>> =
             measured.shards.keys().map(|it| nodes_of(&placements[it])).collect();
         let rank = |step @ Move { shard, from, to }: Move| {
             let (target, bytes) = (&measured.nodes[&to], measured.shards[&shard].bytes);
@@ -128,7 +127,7 @@ pub(super) fn into_leader_zone(catalog: &Catalog, measured: &Measurements) -> Ve
 /// Moves leaderships away from voters that are far from a quorum. Leaders that follow the primary stay.
 pub(super) fn towards_quorums(catalog: &Catalog, measured: &Measurements) -> Vec<Decision> {
     let (constraints, are_spread) = (Constraints::of(catalog), catalog.leaders().together_on.is_none());
-    let mut led = BTreeMap::<NodeId, usize>::new();
+    let mut led = OrdMap::<NodeId, usize>::new();
     catalog
         .placement()
         .values()
@@ -153,7 +152,7 @@ pub(super) fn towards_quorums(catalog: &Catalog, measured: &Measurements) -> Vec
     moves.take(MOVES_MAX).collect()
 }
 
-fn nodes_of(placement: &Placement) -> BTreeSet<NodeId> {
+fn nodes_of(placement: &Placement) -> OrdSet<NodeId> {
     placement.all().map(|replica| replica.node).collect()
 }
 
@@ -200,7 +199,7 @@ impl Loads {
         margin: f64,
     ) -> Self {
         let empty =
-            |capacity: u64| Node { capacity: capacity.max(1) as f64, load: 0.0, shards: BTreeSet::new() };
+            |capacity: u64| Node { capacity: capacity.max(1) as f64, load: 0.0, shards: OrdSet::new() };
         let mut loads = Self {
             weights: weights.map(|(shard, weight)| (shard, weight as f64)).collect(),
             nodes: capacities.map(|(node, capacity)| (node, empty(capacity))).collect(),

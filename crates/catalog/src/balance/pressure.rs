@@ -8,7 +8,7 @@ use super::{Decision, Measurements, NodeLoad, Reason, Thresholds};
 use crate::settings::balance;
 use crate::state::Catalog;
 use crate::state::moves::{Constraints, Move};
-use std::collections::BTreeSet;
+use base::OrdSet;
 
 /// From this fill on, a node gives up even the replicas that have only just arrived there.
 pub const URGENT_PERCENT: u64 = 75;
@@ -55,12 +55,12 @@ pub(super) fn split(catalog: &Catalog, measured: &Measurements, thresholds: &Thr
         let (shard, source) = (&measured.shards[&it.shard], &measured.nodes[&it.from]);
         shard.cut.is_none() && loads.improves(**it) && shard.bytes <= source.capacity_bytes / LARGE_SHARE
     };
-    if BTreeSet::from_iter(moves.iter().filter(is_indivisible).map(|it| it.shard)).len() >= INDIVISIBLE_MAX {
+    if OrdSet::from_iter(moves.iter().filter(is_indivisible).map(|it| it.shard)).len() >= INDIVISIBLE_MAX {
         return None;
     }
     let is_large =
         |it: &&Move| measured.shards[&it.shard].bytes > measured.nodes[&it.from].capacity_bytes / share;
-    let shards = BTreeSet::from_iter(
+    let shards = OrdSet::from_iter(
         moves.iter().filter(is_large).map(|it| (measured.shards[&it.shard].bytes, it.shard)),
     );
     let mut allowed = shards.into_iter().filter(|(_, shard)| is_allowed(catalog, measured, *shard));

@@ -5,9 +5,8 @@ use super::{Decision, Measurements, NodeLoad, Reason, ShardLoad, Thresholds};
 use crate::settings::replication;
 use crate::state::Catalog;
 use crate::state::splits::SHARDS_MAX;
-use base::{GroupId, NodeId, Slot};
+use base::{GroupId, NodeId, OrdSet, Slot};
 use routing::SlotRange;
-use std::collections::BTreeSet;
 
 /// Enough replicas on each engine to spread them evenly.
 const REPLICAS_PER_ENGINE: usize = 2;
@@ -78,7 +77,7 @@ pub(super) fn shard_count(catalog: &Catalog) -> usize {
 
 /// The number of shards that these engines can share. The number is 1 if each engine has every shard anyway.
 pub(super) fn shards_wanted(catalog: &Catalog, engines: &[NodeId]) -> usize {
-    let hosts: BTreeSet<NodeId> = engines.iter().map(|engine| catalog.host_of(*engine)).collect();
+    let hosts: OrdSet<NodeId> = engines.iter().map(|engine| catalog.host_of(*engine)).collect();
     let replicas = replication::from_catalog(catalog).replicas(hosts.len());
     if engines.len() > replicas { (REPLICAS_PER_ENGINE * engines.len()).div_ceil(replicas) } else { 1 }
 }

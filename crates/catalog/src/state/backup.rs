@@ -8,9 +8,8 @@ use crate::backup::{
 };
 use crate::command::CatalogOutcome;
 use crate::settings::upgrade;
-use base::UnixMillis;
+use base::{OrdMap, UnixMillis};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +32,7 @@ impl Catalog {
 
     /// The settings that a restore carries into another cluster. The other settings describe only this
     /// cluster.
-    pub fn portable_settings(&self) -> BTreeMap<String, String> {
+    pub fn portable_settings(&self) -> OrdMap<String, String> {
         let own = [
             setting::PRIMARY,
             setting::INITIAL_MEMBERS,
@@ -116,8 +115,8 @@ impl Catalog {
 
     fn restore_access(
         &mut self,
-        settings: BTreeMap<String, String>,
-        mut users: BTreeMap<Bytes, User>,
+        settings: OrdMap<String, String>,
+        mut users: OrdMap<Bytes, User>,
     ) -> Result<(), String> {
         for (key, value) in settings {
             self.set(key, value)?;

@@ -16,10 +16,9 @@ use crate::state::scripts::ScriptStore;
 use crate::state::swaps::Swaps;
 use crate::state::topology::Topology;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, NodeId};
+use base::{DatabaseId, DatabaseIndex, NodeId, OrdMap};
 use bytes::Bytes;
 use routing::SlotMap;
-use std::collections::BTreeMap;
 
 /// The newest version of the catalog's format.
 const FORMAT: u8 = 11;
@@ -56,7 +55,7 @@ impl Encode for Catalog {
         let coverage = self.backup.as_ref().map(|backup| &backup.progress.coverage);
         let options =
             self.databases.iter().filter(|(_, record)| record.options != DatabaseOptions::default());
-        let options: BTreeMap<_, _> = options.map(|(index, record)| (*index, &record.options)).collect();
+        let options: OrdMap<_, _> = options.map(|(index, record)| (*index, &record.options)).collect();
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
             _ if self.swaps != Swaps::default() => FORMAT,
             _ if self.indexes.was_used() => WITHOUT_SWAPS,
@@ -144,7 +143,7 @@ impl Decode for Catalog {
             topology: Topology::default(),
             backup: None,
             stopped_backup: None,
-            drains: BTreeMap::new(),
+            drains: OrdMap::new(),
             splits: None,
             indexes: Default::default(),
             swaps: Swaps::default(),
@@ -294,7 +293,7 @@ pub(crate) fn copied(bytes: Bytes) -> Bytes {
 /// Decodes a map. Its keys must be strictly ascending, so that the encoding is canonical.
 pub(crate) fn decode_map<K: Decode + Ord, V: Decode>(
     from: &mut Decoder,
-) -> Result<BTreeMap<K, V>, DecodeError> {
+) -> Result<OrdMap<K, V>, DecodeError> {
     decode_map_with(from, Decode::decode)
 }
 
@@ -302,8 +301,8 @@ pub(crate) fn decode_map<K: Decode + Ord, V: Decode>(
 pub(crate) fn decode_map_with<K: Ord, V>(
     from: &mut Decoder,
     each: impl Fn(&mut Decoder) -> Result<(K, V), DecodeError>,
-) -> Result<BTreeMap<K, V>, DecodeError> {
-    let mut map = BTreeMap::new();
+) -> Result<OrdMap<K, V>, DecodeError> {
+    let mut map = OrdMap::new();
     for _ in 0..from.u32()? {
         let (key, value) = each(from)?;
         if map.last_key_value().is_some_and(|(last, _)| *last >= key) {

@@ -10,8 +10,7 @@
 
 use super::Catalog;
 use crate::command::CatalogOutcome;
-use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{DatabaseId, DatabaseIndex, GroupId, NodeId, OrdMap, OrdSet};
 use std::fmt;
 
 mod options;
@@ -116,7 +115,7 @@ pub struct Closing {
     /// Whether keys were found, so that the database is being reopened.
     pub reopens: bool,
     /// The holders that have acknowledged the current phase.
-    pub acked: BTreeSet<Holder>,
+    pub acked: OrdSet<Holder>,
 }
 
 /// The database that takes over a closing database's index.
@@ -195,7 +194,7 @@ impl DatabaseRecord {
 
 impl Catalog {
     /// All databases, by the index that clients SELECT.
-    pub fn databases(&self) -> &BTreeMap<DatabaseIndex, DatabaseRecord> {
+    pub fn databases(&self) -> &OrdMap<DatabaseIndex, DatabaseRecord> {
         &self.databases
     }
 
@@ -217,7 +216,7 @@ impl Catalog {
     }
 
     /// The holders that must acknowledge the closing of a database.
-    pub fn holders(&self, record: &DatabaseRecord) -> BTreeSet<Holder> {
+    pub fn holders(&self, record: &DatabaseRecord) -> OrdSet<Holder> {
         match record.mode {
             Mode::Consistent => self.slots.groups().into_iter().map(Holder::Shard).collect(),
             Mode::Available => self.active().map(|(node, _)| Holder::Node(node)).collect(),
@@ -333,7 +332,7 @@ impl Catalog {
         }
         if keys > 0 && !closing.force && !closing.reopens {
             closing.reopens = true;
-            closing.acked = BTreeSet::new();
+            closing.acked = OrdSet::new();
             // Acknowledgements of the fence must not count for the reopening.
             closing.number = next_number;
             self.next_database += 1;
@@ -362,7 +361,7 @@ impl Catalog {
             if closing.reopens {
                 continue;
             }
-            let limits = DatabaseOptions { other_homes: BTreeSet::new(), ..record.options.clone() };
+            let limits = DatabaseOptions { other_homes: OrdSet::new(), ..record.options.clone() };
             self.databases.remove(&index);
             if let Some(Successor { mode, name }) = closing.next {
                 // A change of the mode keeps the limits, and a drop doesn't.
@@ -400,7 +399,7 @@ impl Catalog {
         let number = self.next_database;
         self.next_database += 1;
         let Some(record) = self.databases.get_mut(&index) else { return CatalogOutcome::Done };
-        let closing = Closing { number, next, force, reopens: false, acked: BTreeSet::new() };
+        let closing = Closing { number, next, force, reopens: false, acked: OrdSet::new() };
         record.state = DatabaseState::Closing(closing);
         CatalogOutcome::Database { index, id: record.id, complete: false }
     }

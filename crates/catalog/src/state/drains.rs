@@ -3,8 +3,7 @@
 
 use super::Catalog;
 use crate::command::CatalogOutcome;
-use base::{NodeId, SessionId};
-use std::collections::BTreeSet;
+use base::{NodeId, OrdSet, SessionId};
 
 impl Catalog {
     /// The incarnation of `node` that was allowed to stop. The record stays until a later incarnation serves.
@@ -20,7 +19,7 @@ impl Catalog {
         let node = asker.node;
         self.active_member(node).ok_or_else(|| format!("node {node} isn't a member"))?;
         let host = self.host_of(node);
-        let drained: BTreeSet<NodeId> = self.drains.keys().map(|node| self.host_of(*node)).collect();
+        let drained: OrdSet<NodeId> = self.drains.keys().map(|node| self.host_of(*node)).collect();
         let absence = |voter: NodeId| match self.host_of(voter) {
             other if other == host => None,
             other if drained.contains(&other) => Some(format!("; node {other} is drained and not back yet")),

@@ -5,10 +5,9 @@ use super::Catalog;
 use super::codec::decode_map_with;
 use crate::command::CatalogOutcome;
 use crate::rejection::Rejection;
-use base::DatabaseId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, OrdMap, OrdSet};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The limits on all indexes and aliases of a cluster, on a name, and on one definition.
 const INDEXES_MAX: usize = 4096;
@@ -18,9 +17,9 @@ const DEFINITION_BYTES_MAX: usize = 128 << 10;
 /// All indexes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IndexTable {
-    records: BTreeMap<(DatabaseId, Bytes), IndexRecord>,
+    records: OrdMap<(DatabaseId, Bytes), IndexRecord>,
     /// The name of the index that each alias stands for.
-    aliases: BTreeMap<(DatabaseId, Bytes), Bytes>,
+    aliases: OrdMap<(DatabaseId, Bytes), Bytes>,
     last_id: u64,
 }
 
@@ -162,7 +161,7 @@ impl Catalog {
     /// Deletes the indexes of databases that were dropped.
     pub(super) fn settle_indexes(&mut self) {
         if !self.indexes.records.is_empty() {
-            let databases: BTreeSet<DatabaseId> = self.databases.values().map(|record| record.id).collect();
+            let databases: OrdSet<DatabaseId> = self.databases.values().map(|record| record.id).collect();
             self.indexes.retain(|database, _| databases.contains(&database));
         }
     }

@@ -11,8 +11,7 @@ use crate::jobs::{
     KeyFailure, Phase, Report, Verdict,
 };
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, GroupId, JobId, NodeId};
-use std::collections::BTreeMap;
+use base::{DatabaseId, DatabaseIndex, GroupId, JobId, NodeId, OrdMap};
 use std::sync::Arc;
 
 #[cfg(test)]
@@ -21,7 +20,7 @@ mod tests;
 /// All jobs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct JobTable {
-    jobs: BTreeMap<JobId, Job>,
+    jobs: OrdMap<JobId, Job>,
     revision: u64,
 }
 
@@ -263,8 +262,8 @@ impl Catalog {
             definition: Arc::new(definition),
             phase: Phase::Running,
             epoch,
-            reports: BTreeMap::new(),
-            skips: BTreeMap::new(),
+            reports: OrdMap::new(),
+            skips: OrdMap::new(),
             skips_granted: 0,
             skipped: Vec::new(),
             failed_key: None,

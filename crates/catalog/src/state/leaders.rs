@@ -11,8 +11,7 @@ use crate::Feature;
 use crate::settings::balance::{self, LeaderPlacement};
 use crate::settings::failover::{self, ClusterEmulation};
 use crate::settings::replication;
-use base::{GroupId, NodeId, ReplicaId};
-use std::collections::BTreeMap;
+use base::{GroupId, NodeId, OrdMap, ReplicaId};
 
 /// The outcome of `leader-placement` for one state of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,9 +19,9 @@ pub struct Leaders {
     /// The node on which the shards' leaders stay together; `None` if the leaders are spread.
     pub together_on: Option<NodeId>,
     /// The leaders other than the primary that an operator has chosen, by shard.
-    pub elsewhere: BTreeMap<GroupId, NodeId>,
+    pub elsewhere: OrdMap<GroupId, NodeId>,
     /// The position of each living node's zone in `leader-zone`.
-    zone_ranks: BTreeMap<NodeId, usize>,
+    zone_ranks: OrdMap<NodeId, usize>,
 }
 
 impl Leaders {

@@ -9,8 +9,7 @@ use super::{Catalog, setting};
 use crate::Feature;
 use crate::command::CatalogOutcome;
 use crate::settings::balance;
-use base::{GroupId, NodeId, ReplicaId};
-use std::collections::BTreeSet;
+use base::{GroupId, NodeId, OrdSet, ReplicaId};
 use std::fmt;
 
 /// The move of a shard's replica, or of its preferred leadership.
@@ -28,7 +27,7 @@ pub struct Move {
 #[derive(Debug)]
 pub(crate) struct Constraints {
     hosts: Hosts,
-    leader_hosts: BTreeSet<NodeId>,
+    leader_hosts: OrdSet<NodeId>,
     voters_per_zone_max: usize,
 }
 

@@ -16,10 +16,10 @@
 //! node gets a new id, even if that node hosted the group earlier.
 
 use super::topology::Topology;
-use base::{GroupId, NodeId, ReplicaId};
+use base::{GroupId, NodeId, OrdMap, OrdSet, ReplicaId};
 use engines::Hosts;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 pub(crate) mod engines;
 #[cfg(test)]
@@ -61,16 +61,16 @@ impl Placement {
 /// `previous`. New replicas take their generations from `next_generation`.
 pub fn place(
     hosts: &Hosts,
-    shards: &BTreeSet<GroupId>,
-    previous: &BTreeMap<GroupId, Placement>,
+    shards: &OrdSet<GroupId>,
+    previous: &OrdMap<GroupId, Placement>,
     next_generation: &mut u32,
-) -> BTreeMap<GroupId, Placement> {
+) -> OrdMap<GroupId, Placement> {
     let empty = Placement::default();
-    let members: &BTreeSet<NodeId> = &hosts.engines.keys().copied().collect();
-    let by_host: BTreeMap<_, _> =
+    let members: &OrdSet<NodeId> = &hosts.engines.keys().copied().collect();
+    let by_host: OrdMap<_, _> =
         previous.iter().map(|(group, placed)| (*group, hosts.by_host(placed))).collect();
     let before = |group: GroupId| by_host.get(&group).unwrap_or(&empty);
-    let mut plans = BTreeMap::from([(GroupId::META, plan_meta(members, hosts, before(GroupId::META)))]);
+    let mut plans = OrdMap::from([(GroupId::META, plan_meta(members, hosts, before(GroupId::META)))]);
     if members.len() < VOTERS && hosts.replication.factor > 1 {
         plans.extend(shards.iter().map(|&shard| (shard, plan_single_voter(members, before(shard)))));
     } else {
@@ -107,7 +107,7 @@ impl Plan {
     }
 }
 
-fn plan_meta(members: &BTreeSet<NodeId>, hosts: &Hosts, before: &Placement) -> Plan {
+fn plan_meta(members: &OrdSet<NodeId>, hosts: &Hosts, before: &Placement) -> Plan {
     let Hosts { topology, replication, .. } = hosts;
     if members.len() < VOTERS {
         return plan_single_voter(members, before);
@@ -147,17 +147,17 @@ fn plan_meta(members: &BTreeSet<NodeId>, hosts: &Hosts, before: &Placement) -> P
 }
 
 /// The living hosts of the first zone in `leader-zone` that has a living host.
-pub(super) fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts) -> BTreeSet<NodeId> {
+pub(super) fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts) -> OrdSet<NodeId> {
     let living = engines.keys().copied().filter(|host| !topology.is_dead(*host));
     let hosts_of =
-        |zone: &String| BTreeSet::from_iter(living.clone().filter(|host| topology.is_in(*host, zone)));
+        |zone: &String| OrdSet::from_iter(living.clone().filter(|host| topology.is_in(*host, zone)));
     replication.leader_zones.iter().map(hosts_of).find(|hosts| !hosts.is_empty()).unwrap_or_default()
 }
 
 /// Plans one voter, and learners on the other nodes. The voter is the oldest member that voted before, so
 /// that all groups have the same voter if possible. Then only the loss of one particular disk loses
 /// acknowledged writes.
-fn plan_single_voter(members: &BTreeSet<NodeId>, before: &Placement) -> Plan {
+fn plan_single_voter(members: &OrdSet<NodeId>, before: &Placement) -> Plan {
     let oldest = |replicas: &[ReplicaId]| {
         replicas.iter().map(|replica| replica.node).filter(|node| members.contains(node)).min()
     };
@@ -169,34 +169,34 @@ fn plan_single_voter(members: &BTreeSet<NodeId>, before: &Placement) -> Plan {
 
 /// The working state for spreading shards evenly over the nodes.
 struct Spread<'a> {
-    members: &'a BTreeSet<NodeId>,
+    members: &'a OrdSet<NodeId>,
     topology: &'a Topology,
     voters: usize,
     voters_per_zone_max: usize,
     only_repairs: bool,
     /// Unless this set is empty, every shard has a voter on one of these hosts, and that voter leads.
-    leader_hosts: BTreeSet<NodeId>,
-    shards: &'a BTreeSet<GroupId>,
-    previous: &'a BTreeMap<GroupId, Placement>,
+    leader_hosts: OrdSet<NodeId>,
+    shards: &'a OrdSet<GroupId>,
+    previous: &'a OrdMap<GroupId, Placement>,
     /// The shards on each node.
-    hosted: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    hosted: OrdMap<NodeId, OrdSet<GroupId>>,
     /// The shards on each node that weren't there in `previous`.
-    added: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    added: OrdMap<NodeId, OrdSet<GroupId>>,
     /// The nodes of each shard.
-    holders: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    holders: OrdMap<GroupId, OrdSet<NodeId>>,
 }
 
 impl<'a> Spread<'a> {
     /// Places every shard, with replica counts that are as even as the topology allows.
     fn new(
-        members: &'a BTreeSet<NodeId>,
+        members: &'a OrdSet<NodeId>,
         hosts: &'a Hosts,
-        shards: &'a BTreeSet<GroupId>,
-        previous: &'a BTreeMap<GroupId, Placement>,
+        shards: &'a OrdSet<GroupId>,
+        previous: &'a OrdMap<GroupId, Placement>,
     ) -> Self {
         let (topology, voters) = (&hosts.topology, hosts.replication.voters(members.len()));
-        let empty: BTreeMap<_, _> = members.iter().map(|&node| (node, BTreeSet::new())).collect();
-        let holders = shards.iter().map(|&shard| (shard, BTreeSet::new())).collect();
+        let empty: OrdMap<_, _> = members.iter().map(|&node| (node, OrdSet::new())).collect();
+        let holders = shards.iter().map(|&shard| (shard, OrdSet::new())).collect();
         let voters_per_zone_max = topology.voters_per_zone_max(members.iter().copied(), voters);
         let mut spread = Self {
             members,
@@ -355,16 +355,16 @@ impl<'a> Spread<'a> {
 /// The working state for spreading preferred leaders evenly.
 struct Leaders<'s, 'a> {
     spread: &'s Spread<'a>,
-    leader_of: BTreeMap<GroupId, NodeId>,
-    led: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    leader_of: OrdMap<GroupId, NodeId>,
+    led: OrdMap<NodeId, OrdSet<GroupId>>,
 }
 
 impl<'s, 'a> Leaders<'s, 'a> {
     /// Starts from the previous preferred leaders. If a leader is gone, the next replica in order takes its
     /// place.
     fn new(spread: &'s Spread<'a>) -> Self {
-        let led = spread.members.iter().map(|&node| (node, BTreeSet::new())).collect();
-        let mut leaders = Self { spread, leader_of: BTreeMap::new(), led };
+        let led = spread.members.iter().map(|&node| (node, OrdSet::new())).collect();
+        let mut leaders = Self { spread, leader_of: OrdMap::new(), led };
         for (&shard, holders) in &spread.holders {
             let before = spread.previous.get(&shard);
             let staying = before.into_iter().flat_map(Placement::all).map(|replica| replica.node);
@@ -378,7 +378,7 @@ impl<'s, 'a> Leaders<'s, 'a> {
 
     /// Moves preferences until they are as even as possible. With evenly spread replicas, the counts then
     /// differ by at most one.
-    fn balanced(mut self) -> BTreeMap<GroupId, NodeId> {
+    fn balanced(mut self) -> OrdMap<GroupId, NodeId> {
         while !self.spread.only_repairs
             && let Some(chain) = self.chain()
         {
@@ -416,8 +416,8 @@ struct Move {
 /// optimal (Harvey, Ladner, Lovász and Tamir, "Semi-matchings for bipartite graphs and load balancing",
 /// 2003). Each node may move its shards in `movable` to the nodes that `targets` yields.
 fn balancing_chain<T: Iterator<Item = NodeId>>(
-    loads: &BTreeMap<NodeId, usize>,
-    movable: &BTreeMap<NodeId, BTreeSet<GroupId>>,
+    loads: &OrdMap<NodeId, usize>,
+    movable: &OrdMap<NodeId, OrdSet<GroupId>>,
     targets: impl Fn(GroupId) -> T,
 ) -> Option<Vec<Move>> {
     let fewest = loads.values().min()?;
@@ -425,7 +425,7 @@ fn balancing_chain<T: Iterator<Item = NodeId>>(
     sources.sort_by_key(|(node, load)| (Reverse(**load), **node));
     sources.into_iter().find_map(|(&source, load)| {
         // Breadth-first search; records the move by which each node was reached.
-        let mut reached: BTreeMap<NodeId, Option<Move>> = BTreeMap::from([(source, None)]);
+        let mut reached: OrdMap<NodeId, Option<Move>> = OrdMap::from([(source, None)]);
         let mut queue = VecDeque::from([source]);
         while let Some(from) = queue.pop_front() {
             for &shard in &movable[&from] {
@@ -446,7 +446,7 @@ fn balancing_chain<T: Iterator<Item = NodeId>>(
 }
 
 /// The moves that led to `end`, first to last.
-fn path_to(end: NodeId, mut reached: BTreeMap<NodeId, Option<Move>>) -> Vec<Move> {
+fn path_to(end: NodeId, mut reached: OrdMap<NodeId, Option<Move>>) -> Vec<Move> {
     let mut steps = Vec::new();
     let mut at = end;
     while let Some(step) = reached.remove(&at).flatten() {

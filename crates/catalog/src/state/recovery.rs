@@ -9,8 +9,7 @@ use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, User};
 use crate::backup::StoppedBackup;
 use crate::password_file::record_key;
-use base::{DatabaseId, DatabaseIndex, NodeId};
-use std::collections::BTreeSet;
+use base::{DatabaseId, DatabaseIndex, NodeId, OrdSet};
 
 /// How many former clusters are remembered.
 const FORMER_CLUSTERS_MAX: usize = 16;
@@ -49,7 +48,7 @@ impl Catalog {
 
     /// Makes this the catalog of a new cluster with one new member, and returns the member's id. The member
     /// takes the addresses and the zone of `survivor`, and the local databases in `local`.
-    pub fn recover(&mut self, cluster: u128, survivor: NodeId, local: &BTreeSet<DatabaseId>) -> NodeId {
+    pub fn recover(&mut self, cluster: u128, survivor: NodeId, local: &OrdSet<DatabaseId>) -> NodeId {
         let node = NodeId(self.next_node.max(survivor.0 + 1));
         let addresses = self.nodes.get(&survivor).map(|member| member.addresses.clone()).unwrap_or_default();
         let zone = self.zone_of(survivor).map(String::from);

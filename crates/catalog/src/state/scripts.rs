@@ -1,10 +1,10 @@
 //! Function libraries and loaded scripts, stored in the catalog so that every node can run them.
 
 use super::codec::copied;
+use base::OrdMap;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use script::{Flags, Function, Library, Sha};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The maximum number of libraries.
@@ -50,11 +50,11 @@ pub enum RestorePolicy {
 /// All function libraries and loaded scripts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ScriptStore {
-    libraries: BTreeMap<String, Arc<LibraryRecord>>,
+    libraries: OrdMap<String, Arc<LibraryRecord>>,
     /// Maps a lowercase function name (lookup ignores case) to its library and its index there.
-    functions: BTreeMap<String, (String, usize)>,
+    functions: OrdMap<String, (String, usize)>,
     /// Each script with its position in load order.
-    scripts: BTreeMap<Sha, (u64, Bytes)>,
+    scripts: OrdMap<Sha, (u64, Bytes)>,
     next: u64,
     flushes: u64,
 }
@@ -99,7 +99,7 @@ impl ScriptStore {
 
     /// Adds libraries atomically.
     pub(super) fn put(&mut self, libraries: Vec<LibraryRecord>, policy: RestorePolicy) -> Result<(), String> {
-        let mut after = if policy == RestorePolicy::Flush { BTreeMap::new() } else { self.libraries.clone() };
+        let mut after = if policy == RestorePolicy::Flush { OrdMap::new() } else { self.libraries.clone() };
         for library in libraries {
             if library.functions.is_empty() {
                 return Err("No functions registered".into());
@@ -166,10 +166,8 @@ impl ScriptStore {
 }
 
 /// Builds the function index. The error is a function name that two libraries share.
-fn index(
-    libraries: &BTreeMap<String, Arc<LibraryRecord>>,
-) -> Result<BTreeMap<String, (String, usize)>, String> {
-    let mut functions = BTreeMap::new();
+fn index(libraries: &OrdMap<String, Arc<LibraryRecord>>) -> Result<OrdMap<String, (String, usize)>, String> {
+    let mut functions = OrdMap::new();
     for (name, library) in libraries {
         for (at, function) in library.functions.iter().enumerate() {
             if functions.insert(function.name.to_ascii_lowercase(), (name.clone(), at)).is_some() {

@@ -7,9 +7,8 @@ use super::Catalog;
 use super::codec::decode_map;
 use crate::command::CatalogOutcome;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, Index, Slot};
+use base::{GroupId, Index, OrdMap, Slot};
 use routing::SlotRange;
-use std::collections::BTreeMap;
 
 /// The number of shards at which splitting ends.
 pub const SHARDS_MAX: usize = 1024;
@@ -31,7 +30,7 @@ pub(super) struct Splits {
     local_group: GroupId,
     open: Option<OpenSplit>,
     /// The index after which each child's log begins.
-    origins: BTreeMap<GroupId, Index>,
+    origins: OrdMap<GroupId, Index>,
 }
 
 impl Catalog {
@@ -116,7 +115,7 @@ impl Catalog {
 
     fn splits_mut(&mut self) -> &mut Splits {
         let local_group = self.local_group();
-        self.splits.get_or_insert_with(|| Splits { local_group, open: None, origins: BTreeMap::new() })
+        self.splits.get_or_insert_with(|| Splits { local_group, open: None, origins: OrdMap::new() })
     }
 }
 

@@ -11,8 +11,7 @@ use super::databases::is_consistent;
 use crate::Feature;
 use crate::command::CatalogOutcome;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, MappingEpoch, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{DatabaseId, DatabaseIndex, MappingEpoch, NodeId, OrdMap, OrdSet};
 
 /// The two indexes of a SWAPDB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +40,7 @@ pub enum SwapStep {
 pub struct Swaps {
     epoch: MappingEpoch,
     /// The epoch since which each database that was ever swapped has had its index.
-    moved_at: BTreeMap<DatabaseId, MappingEpoch>,
+    moved_at: OrdMap<DatabaseId, MappingEpoch>,
     open: Option<OpenSwap>,
 }
 
@@ -52,7 +51,7 @@ pub struct OpenSwap {
     pub gateway: NodeId,
     pairs: Vec<Pair>,
     /// The databases that the swap's indexes had when the swap was opened.
-    databases: BTreeMap<DatabaseIndex, DatabaseId>,
+    databases: OrdMap<DatabaseIndex, DatabaseId>,
     /// Whether a transaction's receipt decides the swap's outcome.
     pub is_bound: bool,
     /// The number of pairs that are exchanged already.
@@ -103,7 +102,7 @@ impl Swaps {
     }
 
     /// Each database that was ever swapped, and the epoch since which it has had its index.
-    pub fn moves(&self) -> &BTreeMap<DatabaseId, MappingEpoch> {
+    pub fn moves(&self) -> &OrdMap<DatabaseId, MappingEpoch> {
         &self.moved_at
     }
 
@@ -203,8 +202,7 @@ impl Catalog {
             Ok(record)
         };
         let (of_a, of_b) = (record(a)?, record(b)?);
-        if of_a.mode.name() == of_b.mode.name() && BTreeSet::from_iter(of_a.homes()) != of_b.homes().collect()
-        {
+        if of_a.mode.name() == of_b.mode.name() && OrdSet::from_iter(of_a.homes()) != of_b.homes().collect() {
             return Err(format!("databases {} and {} are local to different nodes", a.0, b.0));
         }
         if of_a.mode.name() != of_b.mode.name() {
@@ -219,7 +217,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn swapped_databases(&self, pairs: &[Pair]) -> Result<BTreeMap<DatabaseIndex, DatabaseId>, String> {
+    fn swapped_databases(&self, pairs: &[Pair]) -> Result<OrdMap<DatabaseIndex, DatabaseId>, String> {
         pairs.iter().try_for_each(|pair| self.check_swap(*pair))?;
         Ok(pairs
             .iter()

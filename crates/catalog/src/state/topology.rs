@@ -8,8 +8,7 @@ use super::codec::{decode_map, decode_map_with};
 use crate::command::CatalogOutcome;
 use crate::settings::replication::DEFAULT_FACTOR;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, NodeId, ReplicaId};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{GroupId, NodeId, OrdMap, OrdSet, ReplicaId};
 
 #[cfg(test)]
 mod tests;
@@ -20,9 +19,9 @@ const ZONE_BYTES_MAX: usize = 63;
 /// The constraints on placement. Hosts are named by their first engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
-    zones: BTreeMap<NodeId, String>,
+    zones: OrdMap<NodeId, String>,
     /// Members whose replicas were rebuilt elsewhere. They get no new replicas until they return.
-    dead: BTreeSet<NodeId>,
+    dead: OrdSet<NodeId>,
 }
 
 /// Checks the name of a zone, which appears in INFO, metrics and logs.
@@ -47,7 +46,7 @@ impl Topology {
     /// The most of a group's `voters` that one zone may have: a minority, or else as few as these hosts
     /// allow.
     pub(crate) fn voters_per_zone_max(&self, hosts: impl Iterator<Item = NodeId>, voters: usize) -> usize {
-        let mut sizes = BTreeMap::<_, usize>::new();
+        let mut sizes = OrdMap::<_, usize>::new();
         hosts.for_each(|host| *sizes.entry(self.zones.get(&host).ok_or(host)).or_default() += 1);
         let suffices = |most: &usize| sizes.values().map(|size| size.min(most)).sum::<usize>() >= voters;
         (voters / 2..voters).find(suffices).unwrap_or(voters)
@@ -60,7 +59,7 @@ impl Topology {
         hosts: impl Iterator<Item = NodeId>,
         voters: usize,
     ) -> usize {
-        let zones: BTreeSet<_> = hosts.map(|host| self.zones.get(&host).ok_or(host)).collect();
+        let zones: OrdSet<_> = hosts.map(|host| self.zones.get(&host).ok_or(host)).collect();
         match zones.len() {
             0 | 1 => voters,
             2 => voters - 1,
@@ -96,7 +95,7 @@ impl Catalog {
     }
 
     /// The hosts that have lost replicas for being dead, and haven't returned.
-    pub fn dead_hosts(&self) -> &BTreeSet<NodeId> {
+    pub fn dead_hosts(&self) -> &OrdSet<NodeId> {
         &self.topology.dead
     }
 

@@ -1,6 +1,6 @@
 //! The limit on failed logins: a leaky bucket for each address.
 
-use std::collections::BTreeMap;
+use base::OrdMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ const ADDRESSES_MAX: usize = 10_000;
 
 /// For each address, the time at which all its failures will be forgotten.
 #[derive(Debug, Default)]
-pub(super) struct RateLimit(BTreeMap<IpAddr, Instant>);
+pub(super) struct RateLimit(OrdMap<IpAddr, Instant>);
 
 impl RateLimit {
     /// Counts an attempt as a failure, or returns how long the address has to wait.

@@ -5,9 +5,9 @@ use crate::format::{self, plural};
 use crate::language::Language;
 use crate::layout::{self, Tone};
 use crate::viewer::Viewer;
+use base::OrdSet;
 use maud::{Markup, html};
 use status::gather::{Event, EventKind, Reason};
-use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 /// Similar events within this time share a line.
@@ -21,7 +21,7 @@ struct Burst {
     kind: EventKind,
     subject: u32,
     /// The events' groups, or the nodes that saw the events.
-    details: BTreeSet<u32>,
+    details: OrdSet<u32>,
 }
 
 pub(super) fn title(language: Language) -> &'static str {

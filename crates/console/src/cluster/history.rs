@@ -4,8 +4,8 @@ use super::model::Cluster;
 use super::observer::Observer;
 use crate::error::Error;
 use crate::viewer::Viewer;
+use base::OrdMap;
 use status::gather::{Event, History, SAMPLE_INTERVAL_MS, SAMPLES_MAX, SLOT_RANGES, Sample};
-use std::collections::BTreeMap;
 
 /// The number of points on a chart.
 pub(super) const POINTS: usize = 60;
@@ -18,11 +18,11 @@ const EVENTS_MAX: usize = 2_000;
 
 /// The samples and events of each node. An open page keeps them across that node's restart.
 #[derive(Default)]
-pub(super) struct Histories(BTreeMap<u32, NodeHistory>);
+pub(super) struct Histories(OrdMap<u32, NodeHistory>);
 
 #[derive(Default)]
 struct NodeHistory {
-    samples: BTreeMap<u64, Sample>,
+    samples: OrdMap<u64, Sample>,
     events: Vec<Event>,
     /// All samples and events before this time, on the node's clock, have been fetched.
     complete_ms: u64,
@@ -58,7 +58,7 @@ pub(super) struct Point {
 
 /// A histogram of durations: the count of each bucket, by its upper bound in microseconds.
 #[derive(Clone, Default)]
-pub(super) struct Histogram(BTreeMap<u64, u64>);
+pub(super) struct Histogram(OrdMap<u64, u64>);
 
 impl Histories {
     pub(super) async fn update(

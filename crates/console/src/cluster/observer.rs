@@ -7,10 +7,10 @@ use super::model::Cluster;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::viewer::Viewer;
+use base::OrdMap;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use status::gather::{Gathered, NodeReport};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -20,7 +20,7 @@ const DEMO_TIMEOUT: Duration = Duration::from_secs(1);
 /// The connections of one view.
 #[derive(Default)]
 pub(crate) struct Observer {
-    connections: BTreeMap<Option<u32>, Connection>,
+    connections: OrdMap<Option<u32>, Connection>,
     /// Whether the user may not run SIHAI GATHER. Asking again would only fill the ACL log.
     is_restricted: bool,
 }
@@ -58,7 +58,7 @@ impl Observer {
             let call = call_json::<Gathered<T>>(viewer, Some(node), idle.remove(&Some(node)), &command);
             async move { (node, timeout(DEMO_TIMEOUT, call).await) }
         });
-        let mut newest = BTreeMap::<u32, NodeReport<T>>::new();
+        let mut newest = OrdMap::<u32, NodeReport<T>>::new();
         for (node, answer) in join_all(asked.collect::<Vec<_>>()).await {
             let Ok((connection, result)) = answer else { continue };
             self.connections.extend(connection.map(|connection| (Some(node), connection)));

@@ -3,8 +3,8 @@
 //! A node counts only the keys of its own replicas. `DBSIZE` would be exact, but locks every shard.
 
 use crate::cluster::model::Cluster;
+use base::OrdMap;
 use status::json::{self, Report};
-use std::collections::BTreeMap;
 
 /// A database's mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) fn list(cluster: &Cluster) -> Vec<Database> {
     // Only the nodes with keys of an undeclared database list it. The base report overrides the other
     // reports.
     let listed = cluster.fresh().chain(cluster.base()).flat_map(|report| &report.databases);
-    let listed: BTreeMap<u32, &json::Database> = listed.map(|database| (database.index, database)).collect();
+    let listed: OrdMap<u32, &json::Database> = listed.map(|database| (database.index, database)).collect();
     let replicas = ShardReplicas::of(cluster);
     let describe = |index: u32| {
         let known = listed.get(&index);

@@ -5,7 +5,7 @@
 //! most B's lag behind A plus C's lag behind B.
 
 use crate::cluster::model::Cluster;
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// A peer's replication lag behind one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,11 +19,11 @@ pub(super) struct Lag {
 }
 
 /// The lags between all members.
-pub(super) struct Lags(BTreeMap<(u32, u32), Lag>);
+pub(super) struct Lags(OrdMap<(u32, u32), Lag>);
 
 impl Lags {
     pub(super) fn of(cluster: &Cluster) -> Self {
-        let mut lags = BTreeMap::new();
+        let mut lags = OrdMap::new();
         for latest in &cluster.reports {
             for peer in latest.report.available.iter().flat_map(|state| &state.copies) {
                 let is_linked = latest.report.nodes.iter().any(|node| node.id == peer.node && node.linked);

@@ -5,10 +5,10 @@ use crate::cluster::model::Cluster;
 use crate::format;
 use crate::layout::{self, Tone};
 use crate::viewer::Viewer;
+use base::{OrdMap, OrdSet};
 use maud::{Markup, html};
 use status::gather::{NodeReport, Transaction};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of the oldest transactions are shown.
 const ROWS_MAX: usize = 50;
@@ -16,7 +16,7 @@ const ROWS_MAX: usize = 50;
 /// One transaction, merged from the reports of its coordinator and its shards' leaders.
 struct InFlight<'a> {
     transaction: &'a Transaction,
-    prepared: BTreeSet<u32>,
+    prepared: OrdSet<u32>,
     age_ms: Option<u64>,
 }
 
@@ -45,9 +45,9 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Vec<Trans
 
 /// Merges the nodes' reports into one entry for each transaction, oldest first.
 fn merge(reports: &[NodeReport<Vec<Transaction>>]) -> Vec<InFlight<'_>> {
-    let mut by_id = BTreeMap::new();
+    let mut by_id = OrdMap::new();
     for transaction in reports.iter().flat_map(|report| &report.report) {
-        let new = InFlight { transaction, prepared: BTreeSet::new(), age_ms: None };
+        let new = InFlight { transaction, prepared: OrdSet::new(), age_ms: None };
         let merged = by_id.entry(&transaction.id).or_insert(new);
         merged.prepared.extend(transaction.prepared_in);
         merged.age_ms = merged.age_ms.max(transaction.age_ms);

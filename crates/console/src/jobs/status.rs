@@ -1,7 +1,7 @@
 //! Reads the replies of JOB LIST and JOB STATUS.
 
+use base::OrdMap;
 use resp::Frame;
-use std::collections::BTreeMap;
 
 /// A job or one of its shards: names and values in turn, as RESP2 sends a map.
 #[derive(Clone, Copy)]
@@ -38,8 +38,8 @@ impl<'a> Fields<'a> {
     }
 
     /// A job's shards by their leader, which is `None` during an election.
-    pub(crate) fn shards_by_node(self) -> BTreeMap<Option<u32>, Vec<Self>> {
-        let mut nodes = BTreeMap::<_, Vec<Self>>::new();
+    pub(crate) fn shards_by_node(self) -> OrdMap<Option<u32>, Vec<Self>> {
+        let mut nodes = OrdMap::<_, Vec<Self>>::new();
         for shard in self.get("shards").into_iter().flat_map(Self::each) {
             nodes.entry(shard.number("node").map(|node| node as u32)).or_default().push(shard);
         }

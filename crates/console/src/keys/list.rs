@@ -10,10 +10,10 @@ use crate::language::Language;
 use crate::layout::{self, Tone};
 use crate::session::{Reply, Session, command};
 use crate::text::{self, NAME_BYTES_MAX};
+use base::OrdMap;
 use maud::{Markup, html};
 use resp::ErrorKind;
 use serde::Deserialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -83,7 +83,7 @@ pub(crate) async fn database_select(session: &mut Session<'_>, db: &str) -> Resu
 }
 
 /// The names and modes of the databases, by number. Both are empty if the user may not list them.
-async fn databases(session: &mut Session<'_>) -> Result<BTreeMap<u32, (String, &'static str)>, Error> {
+async fn databases(session: &mut Session<'_>) -> Result<OrdMap<u32, (String, &'static str)>, Error> {
     let language = session.language;
     let mode_title = |mode: &str| match mode {
         "available" => language.pick("available", "可用模式"),
@@ -95,7 +95,7 @@ async fn databases(session: &mut Session<'_>) -> Result<BTreeMap<u32, (String, &
         other => Some(other?),
     };
     let default_mode = if listed.is_some() { mode_title("consistent") } else { "" };
-    let mut databases: BTreeMap<_, _> =
+    let mut databases: OrdMap<_, _> =
         (0..NUMBERED_DATABASES).map(|index| (index, (String::new(), default_mode))).collect();
     for database in listed.iter().flat_map(Reply::items) {
         let index = database.field("index").count().unwrap_or_default() as u32;

@@ -14,7 +14,7 @@ use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use crate::split::{Split, next_reply};
-use base::{GroupId, Time};
+use base::{GroupId, OrdMap, Time};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use command::Scope;
@@ -26,7 +26,7 @@ use shard::errors::RequestError;
 use shard::lock_set::{CommitCondition, conditional_read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use twophase::coordinator::Input;
@@ -80,7 +80,7 @@ impl Coordinator {
         io: &mut Io,
         raft: &mut MultiRaft,
         ticket: ReplyTicket,
-        parts: BTreeMap<GroupId, Transaction<'_>>,
+        parts: OrdMap<GroupId, Transaction<'_>>,
     ) {
         let (owner, since) = (CommitOwner::Exec(ticket), ticket.since());
         let commands = || parts.values().flat_map(|part| &part.commands);
@@ -118,7 +118,7 @@ impl Coordinator {
         let Some(quorums) =
             can_batch.then(|| self.quorums_for_batch(io.env, raft, split.groups(), bytes, since)).flatten()
         else {
-            let mut parts = BTreeMap::new();
+            let mut parts = OrdMap::new();
             split.add_to(invocation, &mut parts);
             return self.commit_two_phase(io, raft, owner, since, Split::condition(invocation.spec), parts);
         };
@@ -325,7 +325,7 @@ impl Coordinator {
             }
             if next.commands().parts.is_empty() {
                 // A piece of a pipeline that only publishes.
-                let done = Committed::batch(vec![next], Ok(Some(BTreeMap::new())));
+                let done = Committed::batch(vec![next], Ok(Some(OrdMap::new())));
                 self.events.push_back(Event::Committed(done));
                 continue;
             }

@@ -6,12 +6,11 @@
 use super::CommitOwner;
 use super::batch::{BatchedTxn, Commands};
 use crate::coordinator::Coordinator;
-use base::{Duration, Time};
+use base::{Duration, OrdMap, Time};
 use env::Env;
 use env::api::ClientId;
 use multiraft::MultiRaft;
 use shard::op::Invocation;
-use std::collections::BTreeMap;
 use twophase::{Rejection, Reply, ReplyBody, TxnStatus};
 
 /// A key counts as contended for this long after a batch has waited for its lock, or after its client
@@ -39,7 +38,7 @@ pub(crate) fn lock_wait_max(env: &Env, raft: &MultiRaft) -> Duration {
 
 /// The contended keys, each with the time at which it stops counting as contended, and its last client.
 #[derive(Debug, Default)]
-pub(super) struct ContendedKeys(BTreeMap<Vec<u8>, (Time, Option<ClientId>)>);
+pub(super) struct ContendedKeys(OrdMap<Vec<u8>, (Time, Option<ClientId>)>);
 
 impl ContendedKeys {
     pub(super) fn expire(&mut self, now: Time) {
@@ -103,7 +102,7 @@ impl Coordinator {
 
 /// Divides the members of a batch into the members that share a key with another member, and the rest.
 pub(super) fn by_common_keys(members: Vec<BatchedTxn>) -> (Vec<BatchedTxn>, Vec<BatchedTxn>) {
-    let (mut first_users, mut shares) = (BTreeMap::new(), vec![false; members.len()]);
+    let (mut first_users, mut shares) = (OrdMap::new(), vec![false; members.len()]);
     for (nth, member) in members.iter().enumerate() {
         for key in member.commands().decode(|_| true).flat_map(|it| names_of(&it)) {
             let first = *first_users.entry(key).or_insert(nth);

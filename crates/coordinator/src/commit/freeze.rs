@@ -3,10 +3,9 @@
 
 use super::CommitOwner;
 use crate::coordinator::Coordinator;
-use base::GroupId;
+use base::{GroupId, OrdMap};
 use env::Env;
 use env::api::ClientId;
-use std::collections::BTreeMap;
 use twophase::Part;
 use twophase::coordinator::Input;
 
@@ -18,7 +17,7 @@ impl Coordinator {
         env: &mut Env,
         export_id: u64,
         client: ClientId,
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
     ) -> u64 {
         let ticket = self.begin_commit(env, CommitOwner::Export { export_id, client }, 0);
         let deadline = env.now() + env.config().request_timeout;

@@ -7,7 +7,7 @@
 
 use super::{CommitKind, CommitOwner, CommitResult, collect_replies};
 use crate::coordinator::Coordinator;
-use base::{GroupId, NodeId, Time};
+use base::{GroupId, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::request::Waiter;
 use env::trace::TraceKey;
@@ -17,14 +17,13 @@ use env::wire::reads::{Delegation, ReadMessage, RequestId};
 use env::{Env, Io};
 use multiraft::{CutResult, MultiRaft};
 use shard::lock_set;
-use std::collections::{BTreeMap, BTreeSet};
 use twophase::Part;
 use twophase::coordinator::Input;
 
 /// A read that runs at local followers or at a delegate. If that fails, this node coordinates the read.
 #[derive(Debug)]
 pub(super) struct Read {
-    parts: BTreeMap<GroupId, Part>,
+    parts: OrdMap<GroupId, Part>,
     is_costly: bool,
     deadline: Time,
     delegate: Option<Delegate>,
@@ -44,7 +43,7 @@ impl Coordinator {
         env: &mut Env,
         raft: &mut MultiRaft,
         id: u64,
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         deadline: Time,
     ) {
         let Some(owner) = self.commits.pending.get(&id).map(|commit| &commit.owner) else { return };
@@ -84,7 +83,7 @@ impl Coordinator {
                 lock_set::decode(operations).filter(|(_, part)| !super::has_writes(part))?;
             Some((*group, lock_set::conditional_read_part(condition, part)))
         };
-        match parts.iter().map(decode).collect::<Option<BTreeMap<_, _>>>().filter(|it| !it.is_empty()) {
+        match parts.iter().map(decode).collect::<Option<OrdMap<_, _>>>().filter(|it| !it.is_empty()) {
             Some(parts) => {
                 let (owner, since) = (CommitOwner::Peer { node, id, is_costly }, io.env.now());
                 self.begin_two_phase(io, raft, owner, since, CommitKind::Read, parts);
@@ -106,7 +105,7 @@ impl Coordinator {
         if let Some(Delegate { node, group, .. }) = read.delegate {
             io.env.trace(TraceKey::Commit(id.number), group, Kind::Replied, node.0.into());
         }
-        match replies.map(BTreeMap::from_iter).filter(|it| it.keys().eq(read.parts.keys())) {
+        match replies.map(OrdMap::from_iter).filter(|it| it.keys().eq(read.parts.keys())) {
             Some(replies) => self.finish_commit(io, raft, id.number, Ok(Some(replies))),
             None => self.coordinate_read(io.env, id.number, read),
         }
@@ -146,8 +145,8 @@ impl Coordinator {
     }
 }
 
-fn choose_delegate(env: &Env, raft: &MultiRaft, parts: &BTreeMap<GroupId, Part>) -> Option<Delegate> {
-    let leaders: BTreeSet<NodeId> =
+fn choose_delegate(env: &Env, raft: &MultiRaft, parts: &OrdMap<GroupId, Part>) -> Option<Delegate> {
+    let leaders: OrdSet<NodeId> =
         parts.keys().map(|group| raft.leader_of(env, *group)).collect::<Option<_>>()?;
     let node = raft.distances().clearly_nearer(env.me(), &leaders)?;
     let group = *parts.keys().find(|group| raft.leader_of(env, **group) == Some(node))?;

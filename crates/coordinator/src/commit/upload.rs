@@ -4,11 +4,10 @@
 
 use super::CommitKind;
 use crate::coordinator::Coordinator;
-use base::GroupId;
+use base::{GroupId, OrdMap};
 use env::Io;
 use env::request::Waiter;
 use multiraft::{MultiRaft, UploadedParts};
-use std::collections::BTreeMap;
 use twophase::Part;
 use twophase::coordinator::Input;
 
@@ -17,7 +16,7 @@ use twophase::coordinator::Input;
 pub(super) struct LargeCommit {
     uploads: UploadedParts,
     /// All parts, until the uploads are complete.
-    parts: BTreeMap<GroupId, Part>,
+    parts: OrdMap<GroupId, Part>,
     kind: CommitKind,
     persistent: bool,
 }
@@ -31,7 +30,7 @@ impl Coordinator {
         raft: &mut MultiRaft,
         id: u64,
         (kind, persistent): (CommitKind, bool),
-        parts: &mut BTreeMap<GroupId, Part>,
+        parts: &mut OrdMap<GroupId, Part>,
     ) -> bool {
         let config = &self.commits.config;
         if kind == CommitKind::Read {

@@ -10,7 +10,7 @@ use crate::coordinator::Coordinator;
 use crate::map_reduce::{RESULTS_BYTES_MAX, check_room_for_results};
 use crate::scripts::tasks::FunctionCall;
 use base::codec::Encode;
-use base::{GroupId, JobId, Time};
+use base::{GroupId, JobId, OrdMap, Time};
 use bytes::Bytes;
 use catalog::jobs::{ACCUMULATOR_BYTES_MAX, Job, JobChange, Phase, RESULT_BYTES_MAX, Verdict};
 use env::request::Waiter;
@@ -24,7 +24,6 @@ use shard::op::{Op, Transaction};
 use shard::scripting::execute::Execution;
 use shard::state_machine::jobs::{Checkpoint, ShardJob, decode_accumulator};
 use shard::workspace::Halt;
-use std::collections::BTreeMap;
 
 /// An accumulator smaller than this isn't worth folding.
 const FOLD_BYTES_MIN: usize = 1 << 10;
@@ -54,7 +53,7 @@ pub(super) struct Finisher {
 enum Stage {
     /// The accumulators fetched so far, and the remaining shards. The shards are asked one by one, since all
     /// accumulators at once may not fit into memory.
-    Fetching(BTreeMap<GroupId, Vec<Bytes>>, Vec<GroupId>),
+    Fetching(OrdMap<GroupId, Vec<Bytes>>, Vec<GroupId>),
     /// COMBINE is running, as the script task with this id.
     Combining(u64),
     /// MERGE is running, as the script task with this id.
@@ -206,7 +205,7 @@ impl Coordinator {
         let Some(job) = next.filter(|_| self.jobs.finisher.is_none()) else { return };
         let (id, mut groups) = (self.occ.next_id(), raft.view().groups_of(job.definition.spec.database));
         let (job_id, first) = (job.id, groups.pop());
-        let stage = Stage::Fetching(BTreeMap::new(), groups);
+        let stage = Stage::Fetching(OrdMap::new(), groups);
         self.jobs.finisher = Some(Finisher { id, job: job_id, epoch: job.epoch, stage });
         if let Some(group) = first {
             raft.read_op(io, group, Waiter::JobResult { id }, &Op::Accumulator(job_id));

@@ -12,14 +12,14 @@ use super::cold_runs::{batch_cold_bytes_max, cold_bytes};
 use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, Duration, GroupId, Slot, Time, slot_of};
+use base::{DatabaseId, Duration, GroupId, OrdMap, Slot, Time, slot_of};
 use bytes::Bytes;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::op::args_of;
 use shard::scripting::step::{Step, StepKind};
 use shard::wait::awaited_keys;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// A batch or a run is full once it has this many steps.
 pub(super) const STEPS_MAX: usize = 1024;
@@ -57,7 +57,7 @@ pub(super) struct BatchKey {
 /// The batch queues that are in use.
 #[derive(Debug, Default)]
 pub(super) struct BatchQueues {
-    all: BTreeMap<BatchKey, BatchQueue>,
+    all: OrdMap<BatchKey, BatchQueue>,
     /// Whether some batch queue may be able to start a batch.
     is_due: bool,
 }

@@ -2,13 +2,12 @@
 //! and values that the script needs later are loaded at local followers.
 
 use super::txn::OccTxn;
-use base::GroupId;
+use base::{GroupId, OrdMap, OrdSet};
 use env::Env;
 use multiraft::MultiRaft;
 use shard::lock_set::DatabaseKey;
 use shard::op::FetchLevel;
 use shard::workspace::needs::Needs;
-use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn has_cold_value(raft: &MultiRaft, needs: &Needs) -> bool {
     needs.values().any(|(database, key)| raft.memory_view().cold_bytes(*database, key).is_some())
@@ -46,8 +45,8 @@ impl OccTxn {
         env: &Env,
         raft: &mut MultiRaft,
         needs: &mut Needs,
-    ) -> BTreeMap<GroupId, Vec<DatabaseKey>> {
-        let mut peeks = BTreeMap::<_, Vec<_>>::new();
+    ) -> OrdMap<GroupId, Vec<DatabaseKey>> {
+        let mut peeks = OrdMap::<_, Vec<_>>::new();
         if !raft.has_value_caches()
             || self.attempt.queries == 0
             || !self.loads_at_followers
@@ -55,7 +54,7 @@ impl OccTxn {
         {
             return peeks;
         }
-        let watched = BTreeSet::from_iter(self.conditions.watched.iter().map(|(id, key, _)| (*id, key)));
+        let watched = OrdSet::from_iter(self.conditions.watched.iter().map(|(id, key, _)| (*id, key)));
         for (key, _) in Vec::from_iter(needs.keys.extract_if(.., |key, level| {
             *level > FetchLevel::Metadata
                 && !watched.contains(&(key.0, &key.1))

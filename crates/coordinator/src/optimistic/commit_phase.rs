@@ -5,7 +5,7 @@ use super::txn::{OccTxn, Origin, Remainder, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::commit::flush_marks::add_flush_marks;
 use crate::coordinator::Coordinator;
-use base::GroupId;
+use base::{GroupId, OrdMap, OrdSet};
 use bytes::Bytes;
 use env::Io;
 use env::request::Waiter;
@@ -16,7 +16,6 @@ use shard::lock_set::CommitCondition;
 use shard::op::{Op, Transaction};
 use shard::scripting::step::StepResult;
 use shard::workspace::{SubTransaction, write_set_too_large};
-use std::collections::{BTreeMap, BTreeSet};
 
 impl Coordinator {
     /// Commits the writes of the steps that have `results`, or validates that their reads were consistent.
@@ -96,7 +95,7 @@ impl Coordinator {
         raft: &mut MultiRaft,
         id: u64,
         (condition, has_writes): (CommitCondition, bool),
-        parts: &BTreeMap<GroupId, SubTransaction>,
+        parts: &OrdMap<GroupId, SubTransaction>,
     ) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         let (since, owner) = (io.env.final_step_start(txn.since), CommitOwner::Occ(id, txn.round));
@@ -121,7 +120,7 @@ impl Coordinator {
             return self.commit_two_phase(io, raft, owner, since, condition, parts);
         }
         // The workspace lacks the keys that are only watched.
-        let watched = BTreeSet::from_iter(txn.conditions.watched.iter().map(|(id, key, _)| (*id, &key[..])));
+        let watched = OrdSet::from_iter(txn.conditions.watched.iter().map(|(id, key, _)| (*id, &key[..])));
         let is_read =
             |database, key: &[u8]| workspace.has_key(database, key) || watched.contains(&(database, key));
         match (has_writes && parts.len() > 1)
@@ -170,7 +169,7 @@ fn add_receipts(
     txn: &OccTxn,
     mut results: &[StepResult],
     remainder: &Remainder,
-    parts: &mut BTreeMap<GroupId, SubTransaction>,
+    parts: &mut OrdMap<GroupId, SubTransaction>,
 ) {
     for member in &txn.members {
         let own;
@@ -184,7 +183,7 @@ fn add_receipts(
     }
 }
 
-fn plant_bugs(bugs: &shard::bugs::Bugs, parts: &mut BTreeMap<GroupId, SubTransaction>) {
+fn plant_bugs(bugs: &shard::bugs::Bugs, parts: &mut OrdMap<GroupId, SubTransaction>) {
     if base::bug!(bugs.runs_ignore_versions) {
         parts.values_mut().for_each(|part| part.watched.clear());
     }

@@ -1,5 +1,6 @@
 //! Counts the memory of the values that an attempt has copied, and estimates the values that it still needs.
 
+use base::OrdMap;
 use env::Env;
 use env::api::Effect;
 use multiraft::MultiRaft;
@@ -9,7 +10,6 @@ use shard::scripting::step::StepResult;
 use shard::workspace::Workspace;
 use shard::workspace::needs::Needs;
 use shard::workspace::read_set::FetchedKey;
-use std::collections::BTreeMap;
 
 /// The memory that a transaction needs for each key, besides its name and value.
 const KEY_OVERHEAD_BYTES: u64 = 320;
@@ -40,7 +40,7 @@ pub(super) struct Copies {
     /// The size that the write set may reach.
     write_bytes: u64,
     /// The sizes of the values that their shards have withheld, by key.
-    withheld: BTreeMap<DatabaseKey, u64>,
+    withheld: OrdMap<DatabaseKey, u64>,
 }
 
 impl Copies {

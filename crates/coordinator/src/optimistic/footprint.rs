@@ -2,14 +2,13 @@
 //! tag covers the keys that a script derives from its declared keys. This module affects only speed.
 
 use super::txn::OccTxn;
-use base::{Slot, slot_of};
+use base::{OrdSet, Slot, slot_of};
 use shard::scripting::step::Step;
-use std::collections::BTreeSet;
 
 /// The slots that some requests use.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
-    slots: BTreeSet<Slot>,
+    slots: OrdSet<Slot>,
     /// Whether a script has used a slot that it didn't declare. If so, other scripts probably do the same.
     has_undeclared: bool,
     /// Whether a script has listed a database's keys. Any new key then conflicts with the script.

@@ -12,7 +12,7 @@ use super::txn::{Origin, Remainder, Run};
 use crate::commit::contention::lock_wait_max;
 use crate::coordinator::Coordinator;
 use base::codec::{Decode, Encoder};
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, Time};
 use bytes::Bytes;
 use env::request::Waiter;
 use env::trace::TraceKey;
@@ -26,7 +26,6 @@ use shard::errors::RequestError;
 use shard::op::{Op, RequestId};
 use shard::scripting::step::Step;
 use shard::state_machine::receipts::Settlement;
-use std::collections::BTreeMap;
 
 /// A leader that has been replaced gets this long to finish a run before the run is settled.
 const HANDOVER_WAIT: Duration = Duration::from_millis(50);
@@ -40,7 +39,7 @@ const PERSISTENCE_MAX: Duration = Duration::from_secs(600);
 /// The runs that other nodes execute, by shard and sequence.
 #[derive(Debug, Default)]
 pub(super) struct Forwards {
-    all: BTreeMap<(GroupId, u64), Forward>,
+    all: OrdMap<(GroupId, u64), Forward>,
     last_sequence: u64,
     /// The replies that have arrived since the last flush.
     replies: Vec<RunReply>,

@@ -1,14 +1,14 @@
 //! FIFO queues, one per key, of the transactions that run alone: local writers of the same key would only
 //! abort each other. All queues are ordered by transaction id, so they can't deadlock.
 
+use base::{OrdMap, OrdSet};
 use bytes::Bytes;
 use shard::lock_set::DatabaseKey;
 use shard::scripting::step::Step;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The transaction ids in each queue. The lowest may run.
 #[derive(Debug, Default)]
-pub(super) struct KeyQueues(BTreeMap<DatabaseKey, BTreeSet<u64>>);
+pub(super) struct KeyQueues(OrdMap<DatabaseKey, OrdSet<u64>>);
 
 impl KeyQueues {
     /// Adds a transaction to these queues.
@@ -20,7 +20,7 @@ impl KeyQueues {
 
     /// Removes a transaction from the queues of `keys`, and returns the later transactions that now head
     /// them.
-    pub(super) fn leave(&mut self, id: u64, keys: &[DatabaseKey]) -> BTreeSet<u64> {
+    pub(super) fn leave(&mut self, id: u64, keys: &[DatabaseKey]) -> OrdSet<u64> {
         for key in keys {
             if self.0.get_mut(key).is_some_and(|queue| queue.remove(&id) && queue.is_empty()) {
                 self.0.remove(key);
@@ -31,7 +31,7 @@ impl KeyQueues {
 
     /// Whether a transaction before `id` is in one of these queues.
     pub(super) fn has_predecessor(&self, id: u64, keys: &[DatabaseKey]) -> bool {
-        keys.iter().any(|key| self.0.get(key).and_then(BTreeSet::first).is_some_and(|first| *first < id))
+        keys.iter().any(|key| self.0.get(key).and_then(OrdSet::first).is_some_and(|first| *first < id))
     }
 
     /// The transactions that head the queues of the keys which `steps` may write, up to the id `newest`.

@@ -11,14 +11,13 @@ use super::footprint::Footprint;
 use super::txn::{OccTxn, Remainder, Run, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdMap, Time};
 use catalog::state::databases::is_consistent;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::lock_set;
 use shard::scripting::step::Step;
-use std::collections::BTreeMap;
 use twophase::coordinator::Input;
 use twophase::{Lock, Locks, Mode};
 
@@ -194,7 +193,7 @@ impl Coordinator {
         }) else {
             return false;
         };
-        let mut locks = BTreeMap::<GroupId, Vec<Lock>>::new();
+        let mut locks = OrdMap::<GroupId, Vec<Lock>>::new();
         let mut databases = txn.whole_databases.clone();
         if txn.is_request_on_worker() && txn.read_plan.keys.len() > KEY_LOCKS_MAX {
             databases.extend(txn.read_plan.keys.keys().map(|(database, _)| *database));

@@ -12,7 +12,7 @@ use super::rounds::LaterRounds;
 use super::txn::{OccTxn, Remainder, Stage, Thread, TxnKind};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
-use base::{DatabaseId, Duration, GroupId};
+use base::{DatabaseId, Duration, GroupId, OrdMap, OrdSet};
 use bytes::Bytes;
 use env::request::Waiter;
 use env::trace::TraceKey;
@@ -27,7 +27,6 @@ use shard::workspace::Workspace;
 use shard::workspace::needs::{Needs, Question, Supplies};
 use shard::workspace::read_plan::{named_keys, violates_watch};
 use shard::workspace::read_set::{self, FetchedKey, ReadSet};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A query with more key bytes than this is split, to bound the message size.
 const QUERY_BYTES_MAX: usize = 1 << 20;
@@ -412,9 +411,9 @@ fn queries_for(
     raft: &mut MultiRaft,
     needs: Needs,
     reads_locally: bool,
-    locked: &BTreeSet<DatabaseKey>,
+    locked: &OrdSet<DatabaseKey>,
 ) -> Vec<Query> {
-    let mut by_group = BTreeMap::<GroupId, Vec<KeysQuery>>::new();
+    let mut by_group = OrdMap::<GroupId, Vec<KeysQuery>>::new();
     for (name, level) in needs.keys {
         let (is_locked, (database, key)) = (locked.contains(&name), name);
         let group = raft.view().group_of(database, &key);

@@ -5,14 +5,13 @@
 //! The rounds, and the loads of cold values, may together take longer than `request-timeout`.
 
 use super::copies::Copies;
-use base::{Duration, Time};
+use base::{Duration, OrdMap, Time};
 use env::Env;
 use multiraft::MultiRaft;
 use shard::lock_set::DatabaseKey;
 use shard::op::FetchLevel;
 use shard::workspace::needs::Needs;
 use shard::workspace::read_set::FetchedKey;
-use std::collections::BTreeMap;
 
 const ROUNDS_PER_BUDGET: u64 = 2;
 
@@ -46,7 +45,7 @@ impl RoundTime {
 pub(super) struct LaterRounds {
     pub(super) needs: Needs,
     /// The keys for which the current round asks at a lower level than needed, with the needed levels.
-    lowered: BTreeMap<DatabaseKey, FetchLevel>,
+    lowered: OrdMap<DatabaseKey, FetchLevel>,
 }
 
 impl LaterRounds {
@@ -55,7 +54,7 @@ impl LaterRounds {
         let mut later = Self::default();
         let Some(budget) = env.reply_budget_bytes() else { return later };
         let (round_bytes, mut known_bytes, mut unknown) = (budget / ROUNDS_PER_BUDGET, 0, Vec::new());
-        later.needs.keys = BTreeMap::from_iter(needs.keys.extract_if(.., |name @ (database, key), level| {
+        later.needs.keys = OrdMap::from_iter(needs.keys.extract_if(.., |name @ (database, key), level| {
             let group = raft.view().group_of(*database, key);
             if *level <= FetchLevel::Metadata || raft.is_serving(group) {
                 return false;

@@ -14,7 +14,7 @@ use super::txn::{Conditions, OccTxn, Origin, Remainder, Run};
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdMap, Time};
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
 use env::{Env, Io};
@@ -22,7 +22,6 @@ use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::RequestId;
 use shard::scripting::step::{Step, StepResult};
-use std::collections::BTreeMap;
 
 /// After a run was forwarded this often without a result, it is executed here.
 const FORWARDS_MAX: u32 = 2;
@@ -38,7 +37,7 @@ const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// All step queues.
 #[derive(Debug, Default)]
 pub(super) struct StepQueues {
-    all: BTreeMap<u64, StepQueue>,
+    all: OrdMap<u64, StepQueue>,
     /// The step queues that can hand out a run.
     ready: Vec<u64>,
     /// The step queues that wait for a transaction that runs alone. Each has the newest transaction id at the

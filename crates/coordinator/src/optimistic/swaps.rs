@@ -5,10 +5,9 @@
 use super::lock_fallback::CONFLICTS_MAX;
 use super::txn::{OccTxn, TxnKind};
 use crate::coordinator::Coordinator;
-use base::{Duration, Time};
+use base::{Duration, OrdMap, Time};
 use env::Env;
 use env::api::ClientId;
-use std::collections::BTreeMap;
 
 /// A short request takes locks after swaps have aborted it this often. A long request takes them after one
 /// abort.
@@ -20,7 +19,7 @@ const LONG_ABORTS_MAX: u32 = 2;
 
 /// The requests that swaps have aborted, by client.
 #[derive(Debug, Default)]
-pub(super) struct SwapAborts(BTreeMap<ClientId, Aborted>);
+pub(super) struct SwapAborts(OrdMap<ClientId, Aborted>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Aborted {

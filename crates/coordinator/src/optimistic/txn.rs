@@ -10,7 +10,7 @@ use super::receive::reply_to_run;
 use super::rounds::RoundTime;
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision, Time, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, OrdSet, Revision, Time, UnixMillis};
 use bytes::Bytes;
 use env::api::ClientId;
 use env::trace::TraceKey;
@@ -24,7 +24,6 @@ use shard::scripting::step::{Step, StepResult};
 use shard::workspace::Workspace;
 use shard::workspace::needs::Needs;
 use shard::workspace::read_set::LoadedValues;
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// Consecutive steps of one connection.
@@ -98,7 +97,7 @@ pub(super) struct OccTxn {
     pub(super) retry_cause: RequestError,
     /// The hashes in which a field has expired during an attempt. The locks on these hashes also stop
     /// readers.
-    pub(super) expiring_hashes: BTreeSet<DatabaseKey>,
+    pub(super) expiring_hashes: OrdSet<DatabaseKey>,
     /// The number of attempts in which a local follower lacked the leader's version.
     pub(super) misses: u32,
     pub(super) conflicts: u32,
@@ -111,7 +110,7 @@ pub(super) struct OccTxn {
     /// The keys that earlier attempts have accessed. The next attempt gets these keys from their leaders.
     pub(super) read_plan: Needs,
     /// The databases in which any key may matter to the transaction, so that it locks them as a whole.
-    pub(super) whole_databases: BTreeSet<DatabaseId>,
+    pub(super) whole_databases: OrdSet<DatabaseId>,
     pub(super) thread: Thread,
     /// Whether the values that the scripts will probably use are fetched before the scripts ask for them.
     pub(super) reads_ahead: bool,
@@ -219,7 +218,7 @@ impl OccTxn {
             seed: env.rng().next_u64(),
             retries: 0,
             retry_cause: RequestError::Contention,
-            expiring_hashes: BTreeSet::new(),
+            expiring_hashes: OrdSet::new(),
             misses: 0,
             conflicts: 0,
             longest_attempt: Duration::ZERO,
@@ -227,7 +226,7 @@ impl OccTxn {
             round_time: RoundTime::default(),
             lock_id: None,
             read_plan: Needs::default(),
-            whole_databases: BTreeSet::new(),
+            whole_databases: OrdSet::new(),
             thread: Thread::Engine,
             reads_ahead: true,
             loads_at_followers: true,

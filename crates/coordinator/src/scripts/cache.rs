@@ -4,6 +4,7 @@
 use super::Scripts;
 use crate::coordinator::Coordinator;
 use crate::optimistic::OccOwner;
+use base::OrdMap;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::state::scripts::ScriptStore;
@@ -16,7 +17,7 @@ use script::{Flags, Header, Sha, Source};
 use shard::errors::NO_REPLICAS;
 use shard::scripting::step::{ScriptCode, Step, StepKind};
 use shard::workspace::OwnedInvocation;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The limit on the number (and, with `SCRIPTS_BYTES_MAX`, the total size) of cached scripts. Beyond it the
@@ -31,7 +32,7 @@ const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 /// Sources by their hashes.
 #[derive(Debug, Default)]
 pub(super) struct SourceCache {
-    scripts: BTreeMap<Sha, Bytes>,
+    scripts: OrdMap<Sha, Bytes>,
     order: VecDeque<Sha>,
     bytes: usize,
     /// The script that EVAL has sent last. Comparing a text with this script is much faster than hashing the
@@ -109,7 +110,7 @@ impl Scripts {
         if self.libraries.contains_key(function) || self.libraries.len() >= SCRIPTS_MAX {
             self.libraries.clear();
         }
-        self.libraries.entry(function.into()).insert_entry(Source::new(text.clone())).get().clone()
+        self.libraries.entry(function.into()).or_insert(Source::new(text.clone())).clone()
     }
 }
 

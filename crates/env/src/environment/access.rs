@@ -8,10 +8,9 @@ use crate::stats::Counters;
 use crate::trace::Tracer;
 use crate::wal::sync_policy::SyncPolicy;
 use crate::wal::{DiskQueue, DiskRead};
-use base::{NodeId, Rng, SessionId, Time};
+use base::{NodeId, OrdMap, OrdSet, Rng, SessionId, Time};
 use catalog::{Feature, OLDEST_SERVED_VERSION};
 use shard::state_machine::WallClock;
-use std::collections::{BTreeMap, BTreeSet};
 use storage::Token;
 
 impl Env {
@@ -101,13 +100,13 @@ impl Env {
 
     /// The other members.
     #[inline]
-    pub fn peers(&self) -> &BTreeMap<NodeId, Peer> {
+    pub fn peers(&self) -> &OrdMap<NodeId, Peer> {
         &self.peers
     }
 
     /// Mutable access to [`Self::peers`].
     #[inline]
-    pub fn peers_mut(&mut self) -> &mut BTreeMap<NodeId, Peer> {
+    pub fn peers_mut(&mut self) -> &mut OrdMap<NodeId, Peer> {
         &mut self.peers
     }
 
@@ -130,13 +129,13 @@ impl Env {
 
     /// The purposes of pending disk reads.
     #[inline]
-    pub fn disk_reads(&self) -> &BTreeMap<Token, DiskRead> {
+    pub fn disk_reads(&self) -> &OrdMap<Token, DiskRead> {
         &self.disk_reads
     }
 
     /// Mutable access to [`Self::disk_reads`].
     #[inline]
-    pub fn disk_reads_mut(&mut self) -> &mut BTreeMap<Token, DiskRead> {
+    pub fn disk_reads_mut(&mut self) -> &mut OrdMap<Token, DiskRead> {
         &mut self.disk_reads
     }
 
@@ -234,12 +233,12 @@ impl Env {
 
     /// The peers whose messages are dropped on arrival (DEBUG DROP).
     #[inline]
-    pub fn dropped_peers(&self) -> &BTreeSet<NodeId> {
+    pub fn dropped_peers(&self) -> &OrdSet<NodeId> {
         &self.dropped_peers
     }
 
     /// Mutable access to [`Self::dropped_peers`].
-    pub fn dropped_peers_mut(&mut self) -> &mut BTreeSet<NodeId> {
+    pub fn dropped_peers_mut(&mut self) -> &mut OrdSet<NodeId> {
         &mut self.dropped_peers
     }
 

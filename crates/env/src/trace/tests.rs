@@ -3,8 +3,7 @@ use crate::api::ClientId;
 use crate::request::Waiter;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, Trace, TraceEvent};
-use base::{Duration, GroupId, Index, NodeId, SessionId, Time};
-use std::collections::BTreeSet;
+use base::{Duration, GroupId, Index, NodeId, OrdSet, SessionId, Time};
 
 const ME: NodeId = NodeId(1);
 
@@ -82,8 +81,8 @@ fn remote_traces_are_bounded_and_expire() {
 
 #[test]
 fn kind_codes_and_names_are_unique() {
-    let codes: BTreeSet<u8> = Kind::ALL.iter().map(|kind| *kind as u8).collect();
-    let names: BTreeSet<&str> = Kind::ALL.iter().map(|kind| kind.word()).collect();
+    let codes: OrdSet<u8> = Kind::ALL.iter().map(|kind| *kind as u8).collect();
+    let names: OrdSet<&str> = Kind::ALL.iter().map(|kind| kind.word()).collect();
     assert_eq!([codes.len(), names.len()], [Kind::ALL.len(); 2]);
 }
 

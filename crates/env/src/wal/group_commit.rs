@@ -5,8 +5,7 @@
 //! `Linger`). Affects speed only.
 
 use crate::linger::Linger;
-use base::{Duration, GroupId, Time};
-use std::collections::BTreeSet;
+use base::{Duration, GroupId, OrdSet, Time};
 use storage::Token;
 
 /// Batches up to this size linger longer. For larger batches, waiting longer for stragglers only keeps
@@ -19,7 +18,7 @@ pub struct GroupCommit {
     /// The write that the disk must finish before it would start another.
     in_flight: Option<Token>,
     linger: Linger<SMALL_BATCH>,
-    groups: BTreeSet<GroupId>,
+    groups: OrdSet<GroupId>,
     /// The number of operations queued since the last write was submitted, and the number in that write.
     queued_ops: usize,
     written_ops: usize,
@@ -66,9 +65,9 @@ impl GroupCommit {
     }
 
     /// The groups that must propose now.
-    pub fn take_due(&mut self, now: Time) -> BTreeSet<GroupId> {
+    pub fn take_due(&mut self, now: Time) -> OrdSet<GroupId> {
         self.linger.poll(now, self.queued_ops);
-        if self.is_waiting() { BTreeSet::new() } else { std::mem::take(&mut self.groups) }
+        if self.is_waiting() { OrdSet::new() } else { std::mem::take(&mut self.groups) }
     }
 
     /// The latest time at which the waiting groups must propose.

@@ -10,8 +10,7 @@
 
 use super::group_commit::SMALL_BATCH;
 use crate::linger::{BATCH_MIN, Linger};
-use base::{Duration, GroupId, Index, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{Duration, GroupId, Index, OrdMap, OrdSet, Time};
 
 /// The longest that a batch is kept open.
 pub const HOLD_MAX: Duration = Duration::from_millis(2);
@@ -20,13 +19,13 @@ pub const HOLD_MAX: Duration = Duration::from_millis(2);
 #[derive(Debug, Default)]
 pub struct QuorumCommit {
     /// The round's entries that aren't applied yet.
-    uncommitted: BTreeMap<GroupId, Index>,
+    uncommitted: OrdMap<GroupId, Index>,
     began: Time,
     round_ops: usize,
     /// The number of operations that were queued since the round began.
     queued_ops: usize,
     linger: Linger<SMALL_BATCH>,
-    held: BTreeSet<GroupId>,
+    held: OrdSet<GroupId>,
     held_since: Time,
 }
 
@@ -80,10 +79,10 @@ impl QuorumCommit {
     }
 
     /// The groups that must propose now.
-    pub fn take_due(&mut self, now: Time) -> BTreeSet<GroupId> {
+    pub fn take_due(&mut self, now: Time) -> OrdSet<GroupId> {
         self.linger.poll(now, self.queued_ops);
         if self.deadline().is_none_or(|at| at > now) {
-            return BTreeSet::new();
+            return OrdSet::new();
         }
         self.begin_round(now);
         std::mem::take(&mut self.held)

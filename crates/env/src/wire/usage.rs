@@ -1,7 +1,6 @@
 //! A node's memory use, from which the other nodes tell whether more data or more replicas fit on the node.
 
-use base::{DatabaseId, GroupId, Term};
-use std::collections::BTreeMap;
+use base::{DatabaseId, GroupId, OrdMap, Term};
 
 /// A node's capacity, and the data that the node holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,7 +12,7 @@ pub struct MemoryReport {
     /// The free space on the node's disk, if known.
     pub disk_free_bytes: Option<u64>,
     /// The node's local group and shards, including shards that are placed on the node but haven't arrived.
-    pub replicas: BTreeMap<GroupId, ReplicaUsage>,
+    pub replicas: OrdMap<GroupId, ReplicaUsage>,
     /// Set if the node has a value cache. All other sizes then include cold values.
     pub cache: Option<CacheUsage>,
 }
@@ -40,7 +39,7 @@ pub struct ReplicaUsage {
     /// The usage of all the replica's data.
     pub total: DataUsage,
     /// The usage of each database that has a limit.
-    pub databases: BTreeMap<DatabaseId, DataUsage>,
+    pub databases: OrdMap<DatabaseId, DataUsage>,
 }
 
 /// The data of a replica that counts against one limit.

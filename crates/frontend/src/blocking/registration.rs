@@ -4,12 +4,11 @@
 //! traffic: one digest per group renews all registrations, and shows the leader whether a message was lost.
 
 use super::{BlockedCommand, Blocking};
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdSet, Time};
 use bytes::Bytes;
 use env::Io;
 use shard::op::args_of;
 use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, awaited_keys, wait_conditions};
-use std::collections::BTreeSet;
 
 /// How often the registrations with a group are renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,7 +22,7 @@ pub(super) struct GroupWaits {
     /// The leader that the registrations were sent to.
     leader: Option<NodeId>,
 
-    ids: BTreeSet<u64>,
+    ids: OrdSet<u64>,
     digest: WaitDigest,
     renew_at: Time,
 }
@@ -76,7 +75,7 @@ impl Blocking<'_> {
         let regrouped = |(id, command): (&u64, &BlockedCommand)| {
             let args = args_of(&command.args);
             let groups_of = |keys: &[&[u8]]| {
-                BTreeSet::from_iter(keys.iter().map(|key| view.group_of(command.database, key)))
+                OrdSet::from_iter(keys.iter().map(|key| view.group_of(command.database, key)))
             };
             let groups = Vec::from_iter(groups_of(&awaited_keys(command.spec, &args)));
             let cross_shard = groups_of(&command.spec.keys(&args)).len() > 1;

@@ -2,14 +2,13 @@
 //! quorum.
 
 use super::{BlockedCommand, Blocking};
-use base::{Duration, Time};
+use base::{Duration, OrdSet, Time};
 use bytes::Bytes;
 use env::Io;
 use env::api::ClientId;
 use shard::errors::RequestError;
 use shard::op::args_of;
 use shard::wait::awaited_keys;
-use std::collections::BTreeSet;
 
 /// The number of timed-out commands that are remembered.
 const TIMED_OUT_MAX: usize = 4096;
@@ -48,7 +47,7 @@ impl Blocking<'_> {
         }
         let (now, limit) = (self.env.now(), self.env.config().request_timeout);
         let busy = self.blocked.busy.iter().copied();
-        for id in busy.chain(self.blocked.waiting.overdue(now)).collect::<BTreeSet<u64>>() {
+        for id in busy.chain(self.blocked.waiting.overdue(now)).collect::<OrdSet<u64>>() {
             let Some(command) = self.blocked.commands.get(&id) else { continue };
             if command.attempt_since.is_some() {
                 self.tick_attempt(id, limit);

@@ -2,18 +2,17 @@
 //! The index spares ticks and status reports a visit to every blocked command.
 
 use super::BlockedCommand;
-use base::{DatabaseId, Time};
+use base::{DatabaseId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use command::id;
 use shard::op::args_of;
 use shard::wait::awaited_keys;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The waiting commands. A command must be removed with the database and keys that it was inserted with.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     count: usize,
-    deadlines: BTreeSet<(Time, u64)>,
+    deadlines: OrdSet<(Time, u64)>,
     keys: KeyCounts,
     /// The keys of the commands that also wake when their key is deleted.
     stream_keys: KeyCounts,
@@ -21,7 +20,7 @@ pub(super) struct Waiting {
 
 /// The number of commands that wait for each key.
 #[derive(Debug, Default)]
-struct KeyCounts(BTreeMap<DatabaseId, BTreeMap<Bytes, usize>>);
+struct KeyCounts(OrdMap<DatabaseId, OrdMap<Bytes, usize>>);
 
 impl Waiting {
     pub(super) fn insert(&mut self, id: u64, command: &BlockedCommand) {

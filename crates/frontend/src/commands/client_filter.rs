@@ -5,10 +5,10 @@ use crate::connection::Client;
 use crate::connection::ids::local_id;
 use crate::connection::info::flags_of;
 use crate::diagnostics::inspector::Inspector;
+use base::OrdSet;
 use env::api::ClientId;
 use resp::number::parse_integer;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 /// The conditions that a connection must all meet to be listed or killed.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct ClientFilter<'a> {
 #[derive(Debug)]
 enum Condition<'a> {
     /// The given client ids that belong to this node.
-    Ids(BTreeSet<ClientId>),
+    Ids(OrdSet<ClientId>),
     Kind(ClientKind),
     Address(&'a [u8]),
     LocalAddress(&'a [u8]),

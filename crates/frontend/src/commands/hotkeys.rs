@@ -3,7 +3,7 @@
 use super::{CommandResult, is, syntax};
 use crate::diagnostics::Diagnostics;
 use crate::diagnostics::hot_keys::{BYTES, HotKeys, Moment, Options, TIME};
-use base::{Duration, Slot};
+use base::{Duration, OrdSet, Slot};
 use command::Spec;
 use command::scatter::slot_stats;
 use env::Env;
@@ -11,7 +11,6 @@ use env::request::ConnectionId;
 use resp::Writer;
 use resp::number::parse_integer;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 const METRICS: [&str; 2] = ["cpu", "net"];
 
@@ -23,7 +22,7 @@ fn bounded(arg: &[u8], name: &str, max: u64) -> Result<u64, Cow<'static, str>> {
 
 fn parse_options(mut rest: &[&[u8]]) -> Result<Options, Cow<'static, str>> {
     let mut options =
-        Options { metrics: [false; 2], count: 10, duration: None, sample_ratio: 1, slots: BTreeSet::new() };
+        Options { metrics: [false; 2], count: 10, duration: None, sample_ratio: 1, slots: OrdSet::new() };
     while let [option, value, more @ ..] = rest {
         rest = more;
         let mut list = |name, max| rest.split_off(..bounded(value, name, max)? as usize).ok_or_else(syntax);
@@ -159,7 +158,7 @@ fn write_session(session: &HotKeys, now: Moment, reply: &mut Writer<'_>) {
 }
 
 /// Writes each range of slots as `[first, last]`, or as `[slot]` for one slot. An empty set means all slots.
-fn write_ranges(slots: &BTreeSet<Slot>, reply: &mut Writer<'_>) {
+fn write_ranges(slots: &OrdSet<Slot>, reply: &mut Writer<'_>) {
     let mut numbers: Vec<u16> = slots.iter().map(|slot| slot.number()).collect();
     if numbers.is_empty() {
         numbers.extend(0..Slot::COUNT);
@@ -167,7 +166,7 @@ fn write_ranges(slots: &BTreeSet<Slot>, reply: &mut Writer<'_>) {
     let runs = || numbers.chunk_by(|one, next| one + 1 == *next);
     reply.array(runs().count());
     for run in runs() {
-        let ends = BTreeSet::from([run[0], run[run.len() - 1]]);
+        let ends = OrdSet::from([run[0], run[run.len() - 1]]);
         reply.array(ends.len());
         ends.into_iter().for_each(|slot| reply.count(slot.into()));
     }

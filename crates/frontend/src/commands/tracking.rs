@@ -3,13 +3,13 @@
 use super::{CommandResult, is, syntax};
 use crate::connection::ids::local_id;
 use crate::tracking::{Invalidator, Tracker};
+use base::OrdSet;
 use bytes::Bytes;
 use command::Error;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use resp::number::parse_integer;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 const BCAST_SWITCHED: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
     re-enabling it with a different mode.";
@@ -129,7 +129,7 @@ impl Invalidator<'_> {
             return Err(syntax());
         }
         options.check(self.tracking.of(id))?;
-        let mut prefixes: BTreeSet<Bytes> = options.prefixes.into_iter().collect();
+        let mut prefixes: OrdSet<Bytes> = options.prefixes.into_iter().collect();
         if options.tracker.broadcast && prefixes.is_empty() {
             prefixes.insert(Bytes::new());
         }

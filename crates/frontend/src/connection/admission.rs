@@ -13,7 +13,7 @@ use super::{Client, Connections, QueuedReply};
 use crate::blocking::BlockedClients;
 use crate::frontend::Frontend;
 use ::available::Replicator;
-use base::{DatabaseId, Duration, Time};
+use base::{DatabaseId, Duration, OrdMap, OrdSet, Time};
 use budget::{Budget, Budgets, Class, Reservation};
 use command::{Flags, Scope, Spec, id};
 use env::Env;
@@ -22,7 +22,6 @@ use env::request::{ConnectionId, ReplyTicket};
 use env::stats::AdmissionStats;
 use limit::Limit;
 use multiraft::MultiRaft;
-use std::collections::{BTreeMap, BTreeSet};
 
 mod available;
 mod budget;
@@ -68,10 +67,10 @@ pub(super) struct Admission {
     /// The budget for undispatched input that is too small for `Class::Input`. No client queues for it.
     small_input: Budget,
     /// The clients whose output exceeds `small_reply_bytes`, which is `u64::MAX` without a memory cap.
-    output_holders: BTreeSet<ClientId>,
+    output_holders: OrdSet<ClientId>,
     small_reply_bytes: u64,
     /// By command name, the size of the last reply to a script, a search or a listing, if it was large.
-    last_large_replies: BTreeMap<&'static str, u64>,
+    last_large_replies: OrdMap<&'static str, u64>,
     /// Whether `count_output` must run again. If the sockets take all the output of a flush, the driver sends
     /// no input that would trigger the count.
     is_count_due: bool,

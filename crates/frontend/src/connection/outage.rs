@@ -6,7 +6,7 @@
 
 use super::{Client, Connections, QueuedReply, ReplyMode};
 use crate::frontend::Frontend;
-use base::{Duration, Time};
+use base::{Duration, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use catalog::settings::failover::OnNoQuorum;
 use command::{Scope, id};
@@ -16,7 +16,6 @@ use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket};
 use multiraft::{MultiRaft, Outage};
 use shard::errors::RequestError;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a refused connection stays open, so that its next command is what finds it broken. A pool
 /// silently replaces an idle connection that was closed, and the application would stay with this node.
@@ -27,9 +26,9 @@ const CLOSE_DELAY: Duration = Duration::from_millis(500);
 pub(super) struct Refusals {
     policy: OnNoQuorum,
     /// The refused clients that still wait for other replies.
-    refused: BTreeSet<ClientId>,
+    refused: OrdSet<ClientId>,
     /// The refused clients that are closed at their next input, or else at the given time.
-    close_at: BTreeMap<ClientId, Time>,
+    close_at: OrdMap<ClientId, Time>,
     /// Whether a client for which `keeps_its_map` is true has been refused in the current outage.
     refuses_handshakes: bool,
 }

@@ -4,7 +4,7 @@
 //! pause, the shards that this node leads remove no keys on their own.
 
 use super::Connections;
-use base::{Duration, Time};
+use base::{Duration, OrdSet, Time};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
 use coordinator::Coordinator;
@@ -12,7 +12,6 @@ use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
-use std::collections::BTreeSet;
 
 /// The state of CLIENT PAUSE, and the clients that wait for the end of the pause.
 #[derive(Debug, Default)]
@@ -21,7 +20,7 @@ pub(crate) struct Pause {
     until: Option<Time>,
     /// Reads are paused too.
     all: bool,
-    waiting: BTreeSet<ClientId>,
+    waiting: OrdSet<ClientId>,
 }
 
 impl Pause {

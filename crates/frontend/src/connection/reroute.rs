@@ -16,14 +16,14 @@ use crate::frontend::Frontend;
 use crate::multi::KeptTransaction;
 use crate::swap::selection::Selection;
 use base::compact::{put_slice, slice};
-use base::{DatabaseId, DatabaseIndex, Duration, MappingEpoch, Time};
+use base::{DatabaseId, DatabaseIndex, Duration, MappingEpoch, OrdMap, Time};
 use bytes::Bytes;
 use command::{Flags, Scope, Spec, id};
 use env::request::{ConnectionId, ReplyTicket};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Args;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// A command above this size isn't kept. If a shard rejects such a command, its client gets the error.
@@ -51,9 +51,9 @@ pub(crate) struct Reroute {
     kept: Vec<Kept>,
     args: Vec<u8>,
     /// The transaction of each kept EXEC, by sequence number.
-    transactions: BTreeMap<u64, KeptTransaction>,
+    transactions: OrdMap<u64, KeptTransaction>,
     /// The arrival time of each rejected command, by sequence number.
-    rejected: BTreeMap<u64, Time>,
+    rejected: OrdMap<u64, Time>,
     /// Whether a shard has rejected a command because its database was swapped.
     is_swapped: bool,
     /// Whether the rejected commands' timeout keeps running. Otherwise it restarts, as after a dropped reply.
@@ -125,7 +125,7 @@ impl Reroute {
     }
 
     /// Forgets the kept commands, and returns the rejected ones.
-    fn take_rejected(&mut self) -> BTreeMap<u64, Time> {
+    fn take_rejected(&mut self) -> OrdMap<u64, Time> {
         self.clear();
         (self.is_swapped, self.keeps_timeout, self.backs_off) = (false, false, false);
         std::mem::take(&mut self.rejected)

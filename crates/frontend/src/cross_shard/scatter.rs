@@ -16,7 +16,7 @@ use crate::operation_ids::OperationIds;
 use crate::swap::Swaps;
 use base::codec::{Decode, DecodeError};
 use base::database::ScanPosition;
-use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Slot};
+use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, OrdMap, OrdSet, Slot};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::settings::failover::ClusterEmulation;
@@ -38,13 +38,12 @@ use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Op, Transaction, args_of, encode_invocation, encode_op};
 use shard::whole_shard::{Part, decode_slot_counts};
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// The scatter-gather commands in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Scatters {
-    active: BTreeMap<u64, Scatter>,
+    active: OrdMap<u64, Scatter>,
 }
 
 /// A scatter-gather command in progress.
@@ -57,7 +56,7 @@ struct Scatter {
     epoch: MappingEpoch,
     args: Vec<Vec<u8>>,
     waiting: usize,
-    parts: BTreeMap<GroupId, Bytes>,
+    parts: OrdMap<GroupId, Bytes>,
     /// The first error from any part.
     failed: Option<Bytes>,
     /// How the parts are requested.
@@ -87,7 +86,7 @@ enum Stage {
     OfSlot {
         slot: Slot,
         /// The keys found so far. This is a set because a page may repeat keys of the previous page.
-        keys: BTreeSet<Vec<u8>>,
+        keys: OrdSet<Vec<u8>>,
         /// The number of keys to return; `None` to return only their count.
         wanted: Option<usize>,
     },
@@ -208,7 +207,7 @@ impl Scatterer<'_> {
         let page =
             scatter::SCAN_COUNT_MAX.min(wanted.unwrap_or(usize::MAX).max(scatter::SCAN_COUNT)).to_string();
         let args: [&[u8]; 4] = [b"scan", b"0", b"count", page.as_bytes()];
-        let stage = Stage::OfSlot { slot: of, keys: BTreeSet::new(), wanted };
+        let stage = Stage::OfSlot { slot: of, keys: OrdSet::new(), wanted };
         if let Some(scatter) = self.begin_scatter(connection, spec, &args, stage) {
             let slot = if self.scatter.active.get(&scatter).is_some_and(Scatter::has_slots) {
                 of
@@ -249,7 +248,7 @@ impl Scatterer<'_> {
         let Ok(counts) = counts else {
             return self.finish(scatter, &RequestError::UnknownReply.to_resp());
         };
-        let counts: BTreeMap<Slot, u64> = counts.into_iter().flatten().collect();
+        let counts: OrdMap<Slot, u64> = counts.into_iter().flatten().collect();
         let slots = (0..Slot::COUNT).filter_map(Slot::new);
         let own = slots.filter(|slot| shards.contains(&self.raft.view().slots.group_of(*slot)));
         let mut reply = Vec::new();
@@ -294,7 +293,7 @@ impl Scatterer<'_> {
         if self.env.tracer().is_on() {
             self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
         }
-        let (waiting, parts, failed) = (0, BTreeMap::new(), None);
+        let (waiting, parts, failed) = (0, OrdMap::new(), None);
         // FLUSHALL and the check for an empty database don't depend on the mapping of database numbers.
         let epoch = match spec.id == id::FLUSHALL || matches!(stage, Stage::CheckingEmpty(..)) {
             true => base::MappingEpoch::ANY,
@@ -441,7 +440,7 @@ impl Scatterer<'_> {
     }
 
     /// Handles the result of an atomic read of all shards.
-    pub(super) fn handle_parts(&mut self, id: u64, parts: Result<BTreeMap<GroupId, Bytes>, RequestError>) {
+    pub(super) fn handle_parts(&mut self, id: u64, parts: Result<OrdMap<GroupId, Bytes>, RequestError>) {
         let Some(scatter) = self.scatter.active.get_mut(&id) else { return };
         let reply =
             |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
@@ -540,7 +539,7 @@ impl Scatterer<'_> {
         invocation: &Invocation<'_>,
         databases: &[base::DatabaseId],
     ) {
-        let mut parts: BTreeMap<GroupId, Transaction<'_>> = BTreeMap::new();
+        let mut parts: OrdMap<GroupId, Transaction<'_>> = OrdMap::new();
         let mut groups = Vec::new();
         for group in self.raft.view().groups_of(invocation.database) {
             for database in databases {

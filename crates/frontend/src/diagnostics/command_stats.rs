@@ -3,11 +3,11 @@
 //! Time advances only between inputs, so a command that is answered within one step has a latency of zero.
 
 use crate::connection::Connections;
-use base::{Duration, UnixMillis};
+use base::{Duration, OrdMap, UnixMillis};
 use command::{Flags, Spec, id};
 use env::Env;
 use env::histogram::Histogram;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// An exclusive upper bound on command ids.
 const IDS: usize = 1024;
@@ -78,14 +78,14 @@ pub(crate) struct Spikes {
 #[derive(Debug)]
 pub(crate) struct CommandStats {
     calls: Vec<CallStats>,
-    spikes: BTreeMap<&'static str, Spikes>,
+    spikes: OrdMap<&'static str, Spikes>,
     /// `latency-monitor-threshold`: the least latency that is a spike. Zero disables the monitor.
     threshold: Duration,
 }
 
 impl Default for CommandStats {
     fn default() -> Self {
-        Self { calls: vec![CallStats::default(); IDS], spikes: BTreeMap::new(), threshold: Duration::ZERO }
+        Self { calls: vec![CallStats::default(); IDS], spikes: OrdMap::new(), threshold: Duration::ZERO }
     }
 }
 
@@ -177,7 +177,7 @@ impl CommandStats {
     }
 
     /// The spikes of each latency event, by the event's name.
-    pub(crate) fn spikes(&self) -> &BTreeMap<&'static str, Spikes> {
+    pub(crate) fn spikes(&self) -> &OrdMap<&'static str, Spikes> {
         &self.spikes
     }
 

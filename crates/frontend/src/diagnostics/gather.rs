@@ -9,7 +9,7 @@ use super::key_counts::CountingCommand;
 use super::key_counts::key_report;
 use crate::connection::Connections;
 use crate::frontend::Frontend;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use catalog::Catalog;
 use env::Env;
@@ -19,7 +19,6 @@ use env::wire::gather::{GatherRequest, Topic};
 use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use status::gather::{NodeReport, splice};
-use std::collections::{BTreeMap, BTreeSet};
 
 mod reports;
 
@@ -29,9 +28,9 @@ const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 /// The GATHER commands in flight, and the peers' last status reports.
 #[derive(Debug, Default)]
 pub(crate) struct Gathers {
-    pending: BTreeMap<u64, Gather>,
+    pending: OrdMap<u64, Gather>,
     /// Each peer's last status report, with the time at which it was requested.
-    last_status: BTreeMap<NodeId, (Time, Bytes)>,
+    last_status: OrdMap<NodeId, (Time, Bytes)>,
     /// The lag of the peers in available databases isn't refreshed again before this time.
     next_lag_refresh: Time,
 }
@@ -40,8 +39,8 @@ pub(crate) struct Gathers {
 struct Gather {
     ticket: ReplyTicket,
     request: GatherRequest,
-    awaited: BTreeSet<NodeId>,
-    reports: BTreeMap<NodeId, Bytes>,
+    awaited: OrdSet<NodeId>,
+    reports: OrdMap<NodeId, Bytes>,
     command: GatherCommand,
 }
 
@@ -69,7 +68,7 @@ impl Gathers {
         gather: &Gather,
     ) {
         let fresh = gather.reports.iter().map(|(node, report)| (*node, (0, report)));
-        let mut reports: BTreeMap<NodeId, (u64, &Bytes)> = fresh.collect();
+        let mut reports: OrdMap<NodeId, (u64, &Bytes)> = fresh.collect();
         if gather.request.topic == Topic::Status {
             let (catalog, last_status) = (raft.catalog(), &mut self.last_status);
             last_status.retain(|node, _| catalog.is_some_and(|it| it.active_member(*node).is_some()));
@@ -140,12 +139,12 @@ impl Frontend<'_> {
         let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
 
         let members = self.raft.catalog().into_iter().flat_map(Catalog::active).map(|(node, _)| node);
-        let awaited: BTreeSet<NodeId> =
+        let awaited: OrdSet<NodeId> =
             members.filter(|node| is_asked(*node) && self.env.is_in_contact(*node)).collect();
         for node in &awaited {
             self.env.send(*node, &message(request));
         }
-        let reports = BTreeMap::from([(self.env.me(), own_report)]);
+        let reports = OrdMap::from([(self.env.me(), own_report)]);
         let ticket = self.connections.ticket(connection, None);
         Gather { ticket, request, awaited, reports, command: GatherCommand::Reports }
     }

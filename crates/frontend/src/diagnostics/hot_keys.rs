@@ -3,10 +3,9 @@
 //! command.
 
 use super::traffic::request_bytes;
-use base::{Duration, Rng, Slot, Time, UnixMillis, slot_of};
+use base::{Duration, OrdMap, OrdSet, Rng, Slot, Time, UnixMillis, slot_of};
 use command::Spec;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// When twice this many keys are counted, only this many of the hottest are kept. So a count may be too low,
 /// but a key that stays hot keeps its count.
@@ -29,7 +28,7 @@ pub(crate) struct Options {
     /// One in this many commands is counted by key.
     pub(crate) sample_ratio: u64,
     /// Only keys in these slots are counted. An empty set means all slots.
-    pub(crate) slots: BTreeSet<Slot>,
+    pub(crate) slots: OrdSet<Slot>,
 }
 
 /// When a session began or ended, and the user and system CPU time of the process by then.
@@ -48,7 +47,7 @@ pub(crate) struct HotKeys {
     /// Both metrics for three sets of commands: the sampled commands on the selected slots, all commands on
     /// the selected slots, and all commands.
     pub(crate) totals: [[u64; 2]; 3],
-    by_key: [BTreeMap<Vec<u8>, u64>; 2],
+    by_key: [OrdMap<Vec<u8>, u64>; 2],
     rng: Rng,
 }
 
@@ -119,7 +118,7 @@ impl HotKeys {
     }
 }
 
-fn top(by_key: &BTreeMap<Vec<u8>, u64>, count: usize) -> Vec<(Vec<u8>, u64)> {
+fn top(by_key: &OrdMap<Vec<u8>, u64>, count: usize) -> Vec<(Vec<u8>, u64)> {
     let mut all: Vec<_> = by_key.iter().collect();
     all.sort_by_key(|(_, amount)| Reverse(**amount));
     all.into_iter().take(count).map(|(key, amount)| (key.clone(), *amount)).collect()

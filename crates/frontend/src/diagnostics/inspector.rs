@@ -4,7 +4,7 @@
 use crate::connection::Connections;
 use crate::frontend::{Frontend, FrontendState};
 use available::Replicator;
-use base::{GroupId, Term, Time};
+use base::{GroupId, OrdMap, Term, Time};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::settings::{balance, upgrade};
@@ -21,7 +21,6 @@ use multiraft::replica::Replica;
 use status::Status;
 use status::backup::{BackupStatus, StoppedBackupStatus};
 use status::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, ReplicaStatus};
-use std::collections::BTreeMap;
 
 pub(crate) mod readiness;
 mod shares;
@@ -340,7 +339,7 @@ impl<'a> Inspector<'a> {
     /// The status of the databases. Unless `all` is set, only databases that have keys, a name or options, or
     /// that are closing, are listed.
     pub(crate) fn database_statuses(&self, meta: &Catalog, all: bool) -> Vec<DatabaseStatus> {
-        let mut sums = BTreeMap::new();
+        let mut sums = OrdMap::new();
         for machine in self.raft.replicas().iter().map(|replica| replica.machine()) {
             let Some(keyspace) = machine.keyspace() else { continue };
             for id in keyspace.database_ids() {

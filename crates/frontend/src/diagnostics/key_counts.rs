@@ -7,7 +7,7 @@
 use super::inspector::Inspector;
 use crate::frontend::Frontend;
 use base::codec::{Decode, Encode};
-use base::{DatabaseId, GroupId, Index, NodeId};
+use base::{DatabaseId, GroupId, Index, NodeId, OrdMap};
 use bytes::Bytes;
 use catalog::Feature;
 use catalog::state::databases::is_consistent;
@@ -17,7 +17,6 @@ use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
 use shard::op::args_of;
 use status::model::DatabaseStatus;
-use std::collections::BTreeMap;
 
 /// The keys of one replica, as its node reports them.
 #[derive(Debug)]
@@ -26,7 +25,7 @@ pub(crate) struct ShardKeys {
     /// The replica's applied index. Of several reports on one shard, the most advanced report counts.
     applied: Index,
     /// For each database, the number of keys and the number of keys with a TTL.
-    databases: BTreeMap<DatabaseId, (u64, u64)>,
+    databases: OrdMap<DatabaseId, (u64, u64)>,
 }
 
 base::codec!(ShardKeys { shard, applied, databases });

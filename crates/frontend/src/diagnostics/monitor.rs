@@ -2,6 +2,7 @@
 //! covered. Secrets are redacted, and administrative commands are omitted.
 
 use crate::connection::Connections;
+use base::OrdSet;
 use command::{Flags, Scope, Spec, id};
 use coordinator::Coordinator;
 use env::Env;
@@ -11,7 +12,6 @@ use multiraft::MultiRaft;
 use shard::error_counts::add_errors;
 use shard::op::args_of;
 use shard::scripting::call_log::CallLog;
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// The placeholder for a secret.
@@ -27,7 +27,7 @@ const SECRETS: [&str; 2] = ["requirepass", "masterauth"];
 /// The clients in MONITOR mode.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
-    clients: BTreeSet<ClientId>,
+    clients: OrdSet<ClientId>,
 }
 
 impl Monitors {

@@ -8,11 +8,10 @@ use super::monitor::redacted;
 use super::recent::{Measured, Recent};
 use super::slowlog::{ARG_BYTES_MAX, shortened, shortened_bytes};
 use crate::connection::{Client, ReplyState};
-use base::{Duration, Time, UnixMillis};
+use base::{Duration, OrdMap, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Flags, Spec};
 use env::api::{Config, SizeLogLimits};
-use std::collections::BTreeMap;
 
 /// The most bytes that RESP adds to an argument.
 const FRAMING_BYTES_MAX: usize = 16;
@@ -50,7 +49,7 @@ pub(crate) struct LogEntry {
 pub(crate) struct Observed {
     /// The sequence number of the last pending command that has a single key, and a prefix of that key.
     last: (Option<u64>, Vec<u8>),
-    samples: BTreeMap<u64, Sample>,
+    samples: OrdMap<u64, Sample>,
 }
 
 /// The size of a command encoded as a RESP request.

@@ -7,13 +7,12 @@ use super::{KeptTransaction, QueuedCommands, ReplyPart};
 use crate::dispatch::route::route_command;
 use crate::frontend::Frontend;
 use crate::pubsub::message_of;
-use base::DatabaseIndex;
+use base::{DatabaseIndex, OrdMap};
 use command::Scope;
 use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC, Queued};
 use env::request::{ConnectionId, ReplyTicket};
 use resp::Protocol;
 use shard::op::args_of;
-use std::collections::BTreeMap;
 
 impl Frontend<'_> {
     /// Whether a client's EXEC can join the pipeline that is being collected, or open one.
@@ -80,7 +79,7 @@ impl Frontend<'_> {
         let routes = self.planner().route_transaction(index, queued, &denied)?;
         let ExecPlan { shards, parts: layout, .. } =
             self.planner().plan_transaction(queued, &denied, &routes, &[], index, &protocols)?;
-        let mut by_shard: BTreeMap<_, _> =
+        let mut by_shard: OrdMap<_, _> =
             shards.iter().map(|(group, part)| (*group, part.commands.iter())).collect();
         let (local, mut commands, mut parts) = (self.raft.local_group_at(index), Vec::new(), Vec::new());
         for (part, (spec, args)) in layout.into_iter().zip(&queued.commands) {

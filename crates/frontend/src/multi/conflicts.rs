@@ -5,12 +5,11 @@
 use super::advance::counts_keys;
 use super::plan::exec_abort;
 use super::subscriptions::ChangedSubscriptions;
-use base::{DatabaseId, slot_of};
+use base::{DatabaseId, OrdMap, slot_of};
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use shard::op::Invocation;
 use shard::scripting::step::CallGuard;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The name of the gateway command that a later command depends on.
@@ -18,7 +17,7 @@ pub(super) type Cause = &'static str;
 
 /// The keys that a transaction's gateway commands use, each with the position and name of the first user.
 #[derive(Debug, Default)]
-pub(super) struct UsedKeys(BTreeMap<(DatabaseId, Use), (usize, Cause)>);
+pub(super) struct UsedKeys(OrdMap<(DatabaseId, Use), (usize, Cause)>);
 
 /// Keys that a gateway command uses. Later commands must not write these keys, nor read a `Moved` key.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +35,7 @@ pub(super) struct Changes {
     /// Set if a gateway command has made the selected database differ from the database in the plan.
     pub(super) selection: Option<Cause>,
     /// The databases that no longer have their original number.
-    pub(super) replaced: BTreeMap<DatabaseId, Cause>,
+    pub(super) replaced: OrdMap<DatabaseId, Cause>,
     pub(super) events: Option<Cause>,
     pub(super) encodings: Option<Cause>,
 }

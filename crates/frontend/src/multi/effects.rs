@@ -9,7 +9,7 @@ use crate::indexes::index_prefixes;
 use crate::scripts::dump::libraries_in_dump;
 use crate::swap::parse_swap;
 use base::database::EventClasses;
-use base::{DatabaseId, DatabaseIndex};
+use base::{DatabaseId, DatabaseIndex, OrdMap};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::acl::{DEFAULT, User, rules};
@@ -20,7 +20,6 @@ use command::families::migrate::Migrate;
 use command::{Spec, id};
 use resp::Protocol;
 use script::{Header, Sha};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The predicted effects of the gateway commands up to the current position of a transaction.
@@ -29,7 +28,7 @@ pub(super) struct Earlier<'a> {
     /// The selected database number, and the database that the transaction's plan uses for that number.
     pub(super) selected: (DatabaseIndex, Option<DatabaseId>),
     /// The database numbers that were remapped, each with its new database if that already exists.
-    pub(super) mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, Cause)>,
+    pub(super) mapping: OrdMap<DatabaseIndex, (Option<DatabaseId>, Cause)>,
     /// Set once a SWAPDB has followed the creation or replacement of one of its databases.
     pub(super) has_late_swap: bool,
     /// The position in `Ordered::swaps` of the first SWAPDB in the current group, which commits together.
@@ -40,16 +39,16 @@ pub(super) struct Earlier<'a> {
     /// Set while the selected database may have been created by this transaction.
     pub(super) new_selection: Option<Cause>,
     /// The ACL users that have changed, and the connection's user if that has changed.
-    pub(super) users: BTreeMap<&'a [u8], User>,
+    pub(super) users: OrdMap<&'a [u8], User>,
     pub(super) user: Option<(Arc<Access>, Cause)>,
     pub(super) protocol: Option<Protocol>,
     /// The scripts that the transaction has loaded since its last SCRIPT FLUSH.
-    pub(super) scripts: BTreeMap<Sha, &'a Bytes>,
+    pub(super) scripts: OrdMap<Sha, &'a Bytes>,
     /// The sources in `scripts` that an EVALSHA has called.
     pub(super) called_scripts: Vec<Bytes>,
     pub(super) script_flush: Option<Cause>,
     /// The changed libraries with their new source (`None` if deleted), and the last command that added one.
-    pub(super) libraries: BTreeMap<String, (Option<Bytes>, Cause)>,
+    pub(super) libraries: OrdMap<String, (Option<Bytes>, Cause)>,
     pub(super) library_load: Option<Cause>,
     pub(super) used: UsedKeys,
     /// The changes that precede each script that follows a gateway command.
@@ -110,7 +109,7 @@ impl Planner<'_> {
         match (spec.id, args) {
             (id::SCRIPT_LOAD, [_, _, text]) => _ = earlier.scripts.insert(Sha::of(text), text),
             (id::SCRIPT_FLUSH, _) => {
-                (earlier.scripts, earlier.script_flush) = (BTreeMap::new(), Some(spec.name))
+                (earlier.scripts, earlier.script_flush) = (OrdMap::new(), Some(spec.name))
             }
             (id::FUNCTION_DELETE, [_, _, name]) => {
                 _ = earlier.libraries.insert(String::from_utf8_lossy(name).into(), (None, spec.name))

@@ -8,7 +8,7 @@ use crate::connection::Connections;
 use crate::connection::oversized::NO_ROOM;
 use crate::frontend::Frontend;
 use crate::tracking::Invalidator;
-use base::{DatabaseIndex, GroupId};
+use base::{DatabaseIndex, GroupId, OrdMap};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
 use coordinator::Coordinator;
@@ -25,10 +25,9 @@ use shard::errors::{NO_REPLICAS, OUT_OF_MEMORY, RequestError};
 use shard::op::{Op, Transaction, args_of};
 use shard::scripting::step::CallGuard;
 use shard::workspace::OwnedInvocation;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-type Guards = BTreeMap<usize, Arc<dyn CallGuard>>;
+type Guards = OrdMap<usize, Arc<dyn CallGuard>>;
 
 impl Invalidator<'_> {
     /// Applies CLIENT TRACKING to the reads and writes of the transaction that is being submitted.
@@ -193,7 +192,7 @@ impl Frontend<'_> {
     fn submit_exec(
         &mut self,
         ticket: ReplyTicket,
-        mut shards: BTreeMap<GroupId, Transaction<'_>>,
+        mut shards: OrdMap<GroupId, Transaction<'_>>,
         only: Option<GroupId>,
         is_tracking: bool,
         guards: Guards,

@@ -12,6 +12,7 @@ use super::conflicts::{Cause, ScriptGuard, Use, refusal};
 use super::effects::Earlier;
 use super::plan::Planner;
 use crate::databases::database_index_of;
+use base::OrdMap;
 use bytes::Bytes;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::state::swaps::Pair;
@@ -23,7 +24,6 @@ use resp::Protocol;
 use script::{Header, Sha};
 use shard::op::args_of;
 use shard::scripting::step::CallGuard;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The state that each command of a transaction would see if the commands ran in the queued order.
@@ -42,7 +42,7 @@ pub(super) struct Ordered {
     /// The scripts that an EVALSHA needs before their SCRIPT LOAD has run.
     pub(super) loaded_scripts: Vec<Bytes>,
     /// The guards of the scripts that follow a gateway command, by position.
-    pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
+    pub(super) guards: OrdMap<usize, Arc<dyn CallGuard>>,
 }
 
 impl Planner<'_> {

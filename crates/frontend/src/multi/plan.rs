@@ -12,7 +12,7 @@ use crate::pubsub::Subscriptions;
 use crate::scripts::map_reduce::{NOT_IN_MULTI, is_map_reduce};
 use crate::search::Prepared;
 use available::Replicator;
-use base::{DatabaseIndex, GroupId};
+use base::{DatabaseIndex, GroupId, OrdMap};
 use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
 use catalog::state::databases::have_same_mode;
@@ -26,7 +26,6 @@ use multiraft::MultiRaft;
 use resp::Protocol;
 use shard::op::{Args, Invocation, Transaction, Watched, args_of};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 
 const SELECTS_OTHER_MODE: &str =
     "ERR the other database is of another mode, and a transaction stays in one mode. SELECT it before MULTI";
@@ -34,7 +33,7 @@ const SELECTS_OTHER_MODE: &str =
 /// The shards' sub-transactions of an EXEC, and the parts of its reply.
 pub(super) struct ExecPlan<'a> {
     /// Each shard's sub-transaction.
-    pub(super) shards: BTreeMap<GroupId, Transaction<'a>>,
+    pub(super) shards: OrdMap<GroupId, Transaction<'a>>,
     pub(super) parts: Vec<ReplyPart>,
     /// Replies must be merged, even if only one shard is involved.
     pub(super) merges: bool,
@@ -144,7 +143,7 @@ impl Planner<'_> {
         protocols: &[Protocol],
     ) -> Result<ExecPlan<'a>, String> {
         let parts = Vec::with_capacity(queued.commands.len());
-        let mut plan = ExecPlan { shards: BTreeMap::new(), parts, merges: false };
+        let mut plan = ExecPlan { shards: OrdMap::new(), parts, merges: false };
         let selected = self.raft.database(database);
         if watched.iter().any(|key| selected.is_some_and(|selected| !have_same_mode(key.database, selected)))
         {

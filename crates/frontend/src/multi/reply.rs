@@ -9,7 +9,7 @@ use crate::connection::multipart::MultipartReply;
 use crate::flushes::{indexes_flushed_by, indexes_flushed_by_script};
 use crate::frontend::Frontend;
 use crate::tracking::Invalidator;
-use base::{DatabaseId, GroupId, Time};
+use base::{DatabaseId, GroupId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
 use coordinator::commit::pipeline::OPTIMISTIC;
@@ -23,15 +23,14 @@ use shard::op::args_of;
 use shard::scripting::effects::ScriptEffects;
 use shard::scripting::step::StepResult;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// An EXEC reply that waits for one of its parts, and the shards' replies for the later parts.
 #[derive(Debug)]
-pub(super) struct PausedReply(Assembly, BTreeMap<GroupId, Bytes>);
+pub(super) struct PausedReply(Assembly, OrdMap<GroupId, Bytes>);
 
 /// The clients that have disconnected during an EXEC.
 #[derive(Debug, Default)]
-pub(crate) struct ClosedInExec(BTreeSet<ClientId>);
+pub(crate) struct ClosedInExec(OrdSet<ClientId>);
 
 #[derive(Debug)]
 struct Assembly {
@@ -77,7 +76,7 @@ impl Frontend<'_> {
                 all.extend_from_slice(&(reply.len() as u32).to_le_bytes());
                 all.extend_from_slice(reply);
             }
-            (!results.is_empty()).then(|| BTreeMap::from([(OPTIMISTIC, all.into())]))
+            (!results.is_empty()).then(|| OrdMap::from([(OPTIMISTIC, all.into())]))
         });
         let effects = outcome.into_iter().flatten().map(|result| result.effects).collect();
         self.finish_exec_with(ticket, replies_of(&committed), effects);
@@ -91,7 +90,7 @@ impl Frontend<'_> {
         outcome: Result<Bytes, RequestError>,
     ) {
         let committed = outcome.map(|outcome| {
-            (outcome.first() == Some(&1)).then(|| BTreeMap::from([(group, outcome.slice(1..))]))
+            (outcome.first() == Some(&1)).then(|| OrdMap::from([(group, outcome.slice(1..))]))
         });
         self.finish_exec(ticket, replies_of(&committed));
     }

@@ -3,16 +3,16 @@
 
 use super::conflicts::Cause;
 use crate::pubsub::{Subscriptions, introspection_request, subscription_action};
+use base::OrdMap;
 use bytes::Bytes;
 use command::{Spec, glob, id};
 use env::api::ClientId;
 use env::wire::broadcast::{BroadcastRequest, Kind};
 use shard::op::Invocation;
-use std::collections::BTreeMap;
 
 /// The subscriptions that have begun or ended since the start of the transaction.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ChangedSubscriptions(BTreeMap<(Kind, Bytes), Cause>);
+pub(super) struct ChangedSubscriptions(OrdMap<(Kind, Bytes), Cause>);
 
 impl ChangedSubscriptions {
     /// Records a gateway command. `before` holds the subscriptions at the start of the transaction.

@@ -3,13 +3,12 @@
 
 use super::{WATCHED_MAX, WatchedKey};
 use crate::frontend::Frontend;
-use base::{GroupId, Revision};
+use base::{GroupId, OrdMap, Revision};
 use bytes::Bytes;
 use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
 use shard::op::{Args, Invocation, Op, args_of};
-use std::collections::BTreeMap;
 
 /// The version of a watched key until its shard has replied. No key ever has it.
 const VERSION_PENDING: Revision = Revision(u64::MAX - 1);
@@ -28,7 +27,7 @@ impl Frontend<'_> {
             );
             return self.connections.reply_error(connection, error);
         }
-        let mut keys: BTreeMap<GroupId, Args<'_>> = BTreeMap::new();
+        let mut keys: OrdMap<GroupId, Args<'_>> = OrdMap::new();
         for key in &args[1..] {
             let of_group = keys.entry(self.raft.view().group_of(invocation.database, key));
             of_group.or_insert_with(|| Args::from(&args[..1])).push(key);

@@ -12,12 +12,11 @@
 use super::PubSub;
 use super::stream::{Missed, Stream, latest_time};
 use base::codec::Decode;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdMap, OrdSet, Time};
 use env::api::ClientId;
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastSerial};
 use env::wire::relay::{Batch, Fetch, MESSAGE_TIMEOUT, Position, RelayMessage};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval at which a node sends the position of its own stream to its peers.
 const POSITION_INTERVAL: Duration = Duration::from_millis(200);
@@ -36,10 +35,10 @@ const KEPT_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     own: Option<Stream>,
-    origins: BTreeMap<NodeId, Origin>,
+    origins: OrdMap<NodeId, Origin>,
     position_sent_at: Time,
     /// The clients that wait to publish. Their commands are checked again at the next tick.
-    pub(super) held: BTreeSet<ClientId>,
+    pub(super) held: OrdSet<ClientId>,
 }
 
 /// The receive state for one other node's stream.

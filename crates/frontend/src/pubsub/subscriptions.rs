@@ -1,13 +1,12 @@
 //! This node's pub/sub subscriptions: channels, patterns and sharded channels, indexed by name and by client.
 
-use base::Time;
+use base::{OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use command::glob;
 use env::api::ClientId;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, Kind};
-use std::collections::{BTreeMap, BTreeSet};
 
-type Subscribers = BTreeMap<Bytes, BTreeSet<ClientId>>;
+type Subscribers = OrdMap<Bytes, OrdSet<ClientId>>;
 
 /// The subscriptions of this node's clients.
 #[derive(Debug, Default)]
@@ -15,15 +14,15 @@ pub(crate) struct Subscriptions {
     channels: Subscribers,
     patterns: Subscribers,
     sharded: Subscribers,
-    pub(super) by_client: BTreeMap<ClientId, ClientSubscriptions>,
+    pub(super) by_client: OrdMap<ClientId, ClientSubscriptions>,
 }
 
 /// One client's subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct ClientSubscriptions {
-    pub(super) channels: BTreeSet<Bytes>,
-    pub(super) patterns: BTreeSet<Bytes>,
-    pub(super) sharded: BTreeSet<Bytes>,
+    pub(super) channels: OrdSet<Bytes>,
+    pub(super) patterns: OrdSet<Bytes>,
+    pub(super) sharded: OrdSet<Bytes>,
     /// When the client made its first subscription.
     pub(super) since: Time,
     /// Whether the client is on the Sentinel port, where it gets only Sentinel's messages.
@@ -31,7 +30,7 @@ pub(super) struct ClientSubscriptions {
 }
 
 impl ClientSubscriptions {
-    fn of(&mut self, kind: Kind) -> &mut BTreeSet<Bytes> {
+    fn of(&mut self, kind: Kind) -> &mut OrdSet<Bytes> {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
@@ -121,7 +120,7 @@ impl Subscriptions {
         self.names_of(client, kind).is_some_and(|names| names.contains(name))
     }
 
-    fn names_of(&self, client: ClientId, kind: Kind) -> Option<&BTreeSet<Bytes>> {
+    fn names_of(&self, client: ClientId, kind: Kind) -> Option<&OrdSet<Bytes>> {
         self.by_client.get(&client).map(|own| match kind {
             Kind::Channel => &own.channels,
             Kind::Pattern => &own.patterns,
@@ -182,7 +181,7 @@ impl Subscriptions {
     /// The number of a channel's subscribers, not counting patterns.
     fn subscriber_count(&self, kind: Kind, name: &[u8]) -> usize {
         let subscribers = if kind == Kind::Sharded { &self.sharded } else { &self.channels };
-        subscribers.get(name).map_or(0, BTreeSet::len)
+        subscribers.get(name).map_or(0, OrdSet::len)
     }
 
     /// The recipients of a message on a channel, each with the pattern that matched, if any.

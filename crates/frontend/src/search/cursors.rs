@@ -5,7 +5,7 @@ use super::Prepared;
 use super::rounds::error_reply;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::{DatabaseId, Time};
+use base::{DatabaseId, OrdMap, Time};
 use bytes::Bytes;
 use command::args::is;
 use env::Env;
@@ -15,14 +15,13 @@ use resp::{Protocol, Writer};
 use search::Definition;
 use search::cursor::{CursorOptions, Pages};
 use search::limits::{CURSORS_MAX, RESULTS_BYTES_MAX};
-use std::collections::BTreeMap;
 
 /// The largest cursor id. JavaScript clients read an id as a double, which must represent it exactly.
 const ID_MAX: u64 = 1 << 52;
 
 /// The cursors by their ids.
 #[derive(Debug, Default)]
-pub(super) struct Cursors(BTreeMap<u64, Cursor>);
+pub(super) struct Cursors(OrdMap<u64, Cursor>);
 
 #[derive(Debug)]
 struct Cursor {

@@ -7,7 +7,7 @@ use super::shared_cut::SharedCuts;
 use crate::connection::Batch;
 use crate::frontend::Frontend;
 use crate::indexes::index_table;
-use base::{GroupId, Time};
+use base::{GroupId, OrdMap, Time};
 use bytes::Bytes;
 use catalog::state::indexes::{IndexChange, unknown_index};
 use coordinator::split::next_reply;
@@ -16,12 +16,11 @@ use multiraft::CutResult;
 use search::shown;
 use shard::errors::RequestError;
 use shard::op::args_of;
-use std::collections::BTreeMap;
 
 /// The state of all search commands: searches in progress, shared cuts and cursors.
 #[derive(Debug, Default)]
 pub(crate) struct Searches {
-    active: BTreeMap<u64, Search>,
+    active: OrdMap<u64, Search>,
     pub(super) cuts: SharedCuts,
     pub(super) cursors: Cursors,
 }
@@ -51,7 +50,7 @@ impl Frontend<'_> {
         &mut self,
         connection: ConnectionId,
         prepared: Prepared,
-        replies: BTreeMap<GroupId, Bytes>,
+        replies: OrdMap<GroupId, Bytes>,
         since: Time,
     ) {
         // An earlier command of the transaction may have dropped the index, and with it the pins.
@@ -68,7 +67,7 @@ impl Frontend<'_> {
     pub(crate) fn handle_search_cut(
         &mut self,
         id: u64,
-        mut cut: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+        mut cut: Result<OrdMap<GroupId, Bytes>, RequestError>,
     ) {
         for id in self.state.searches.cuts.take_searches(id) {
             let own = cut.as_mut().map(take_replies).map_err(|error| error.clone());
@@ -156,7 +155,7 @@ impl Frontend<'_> {
 }
 
 /// Removes and returns the first of each shard's concatenated replies.
-fn take_replies(parts: &mut BTreeMap<GroupId, Bytes>) -> BTreeMap<GroupId, Bytes> {
+fn take_replies(parts: &mut OrdMap<GroupId, Bytes>) -> OrdMap<GroupId, Bytes> {
     let take = |(group, all): (&GroupId, &mut Bytes)| {
         let (first, rest) = next_reply(all);
         let first = Bytes::copy_from_slice(first);

@@ -17,7 +17,7 @@ use super::cursors::Cursors;
 use crate::connection::{Connections, GrantMin};
 use crate::indexes::INDEXES_REMAIN;
 use base::codec::{Decode, Encode};
-use base::{Duration, GroupId, Slot, Time};
+use base::{Duration, GroupId, OrdMap, Slot, Time};
 use bytes::Bytes;
 use catalog::rejection::Rejection;
 use catalog::state::databases::is_consistent;
@@ -39,7 +39,6 @@ use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Op, Transaction, expect_ranges};
 use shard::state_machine::indexes::pin_of;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A command that has taken this long no longer counts as load on the engine.
@@ -57,7 +56,7 @@ const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
 
 /// A handle on the searches in progress and the layers that they use. It sees no other feature's state.
 pub(super) struct Searcher<'a> {
-    pub(super) active: &'a mut BTreeMap<u64, Search>,
+    pub(super) active: &'a mut OrdMap<u64, Search>,
     pub(super) cursors: &'a Cursors,
     pub(super) connections: &'a mut Connections,
     pub(super) env: &'a mut Env,
@@ -82,9 +81,9 @@ pub(super) struct Search {
     grant_min: GrantMin,
     order: Order,
     round: Round,
-    pins: BTreeMap<GroupId, Pin>,
+    pins: OrdMap<GroupId, Pin>,
     waiting: usize,
-    replies: BTreeMap<GroupId, Bytes>,
+    replies: OrdMap<GroupId, Bytes>,
     /// The size of the shards' answers that this round has collected, or is merging.
     answer_bytes: usize,
     failure: Option<RequestError>,
@@ -190,7 +189,7 @@ impl Searcher<'_> {
     pub(super) fn begin_pinned(
         &mut self,
         search: Search,
-        replies: BTreeMap<GroupId, Bytes>,
+        replies: OrdMap<GroupId, Bytes>,
         since: Time,
     ) -> Ready {
         self.end_round(Search { is_in_transaction: true, replies, since, ..search })
@@ -200,7 +199,7 @@ impl Searcher<'_> {
     pub(super) fn handle_cut(
         &mut self,
         id: u64,
-        parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+        parts: Result<OrdMap<GroupId, Bytes>, RequestError>,
     ) -> Ready {
         let mut search = self.active.remove(&id)?;
         match parts {
@@ -227,7 +226,7 @@ impl Searcher<'_> {
             }
             Err(error) => {
                 search.failure.get_or_insert(error);
-                (search.replies, search.answer_bytes) = (BTreeMap::new(), 0);
+                (search.replies, search.answer_bytes) = (OrdMap::new(), 0);
             }
         }
         search.waiting = search.waiting.saturating_sub(1);
@@ -309,9 +308,9 @@ impl Searcher<'_> {
             grant_min,
             order: Order::default(),
             round: Round::Cut,
-            pins: BTreeMap::new(),
+            pins: OrdMap::new(),
             waiting: 0,
-            replies: BTreeMap::new(),
+            replies: OrdMap::new(),
             answer_bytes: 0,
             failure: None,
         })
@@ -521,7 +520,7 @@ impl Searcher<'_> {
         self.proceed(search, next)
     }
 
-    fn handle_answers(&mut self, search: &mut Search, replies: BTreeMap<GroupId, Bytes>) -> Next {
+    fn handle_answers(&mut self, search: &mut Search, replies: OrdMap<GroupId, Bytes>) -> Next {
         let (mut status, mut statistics, mut rows, mut keys) = (None, None, Vec::new(), Vec::new());
         let is_whole = |status: &Option<(Status, usize)>| {
             status.as_ref().is_some_and(|(_, count)| *count == replies.len())

@@ -7,13 +7,13 @@ use super::rounds::Search;
 use crate::connection::{Batch, Connections};
 use crate::frontend::Frontend;
 use crate::indexes::knows_index;
+use base::OrdMap;
 use catalog::state::databases::is_consistent;
 use command::spec::Group;
 use command::{Scope, Spec};
 use env::Env;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
-use std::collections::BTreeMap;
 
 /// The most searches in one cut. All their replies may be held at once.
 const SEARCHES_MAX: usize = 32;
@@ -24,7 +24,7 @@ pub(super) struct SharedCuts {
     /// The searches of the connection whose input is being parsed.
     open: Vec<Search>,
     /// The searches of each cut that is being taken.
-    in_flight: BTreeMap<u64, Vec<u64>>,
+    in_flight: OrdMap<u64, Vec<u64>>,
 }
 
 impl SharedCuts {

@@ -6,7 +6,7 @@
 use super::{RESEND_INTERVAL, Swapper, Swaps};
 use crate::connection::Client;
 use crate::databases::{database_index_of, index_selected_by_name};
-use base::{DatabaseId, MappingEpoch, Time};
+use base::{DatabaseId, MappingEpoch, OrdSet, Time};
 use catalog::state::databases::{is_consistent, is_local};
 use catalog::state::swaps::OpenSwap;
 use catalog::view::CatalogView;
@@ -18,13 +18,12 @@ use env::request::{ConnectionId, Waiter};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Op;
-use std::collections::BTreeSet;
 
 /// The commands that wait for a swap.
 #[derive(Debug, Default)]
 pub(crate) struct SwapHold {
     /// The clients that are resumed at the next tick or change of the mapping.
-    held: BTreeSet<ClientId>,
+    held: OrdSet<ClientId>,
     /// The local databases that lack the fence of their last swap, each with its epoch.
     unfenced: Vec<(DatabaseId, MappingEpoch)>,
     next_fence: Time,

@@ -13,7 +13,6 @@ use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::Receipt;
 use shard::state_machine::mapping::swap_receipt;
-use std::collections::btree_map::Entry;
 
 /// The error of a command in an interrupted EXEC, which might now see a different mapping of databases than
 /// the mapping at its place in the transaction.
@@ -131,11 +130,10 @@ impl Swapper<'_> {
     /// Forgets the swap of a client's EXEC, if there is one. A swap that isn't committed is abandoned.
     #[inline]
     pub(crate) fn release_swap(&mut self, client: ClientId) {
-        let Entry::Occupied(entry) = self.swaps.by_client.entry(client) else { return };
-        if entry.get().kind == Kind::Alone {
+        if self.swaps.by_client.get(&client).is_none_or(|swap| swap.kind == Kind::Alone) {
             return;
         }
-        let swap = entry.remove();
+        let Some(swap) = self.swaps.by_client.remove(&client) else { return };
         if let Some((ticket, _)) = swap.request {
             self.changer().finish(ticket, &RequestError::Unknown.to_resp());
         }

@@ -14,7 +14,7 @@ use crate::sync::stream::{Address, ReplicationId};
 use crate::sync::{Exporter, ReplConf};
 use barrier::Barrier;
 use base::database::Extension;
-use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, Index, NodeId, OrdMap, Time, UnixMillis};
 use bytes::Bytes;
 use command::{Spec, id};
 use convert::Converter;
@@ -32,7 +32,6 @@ use remote_snapshot::SnapshotSource;
 use shard::state_machine::crdt::CRDT_CHUNK;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
 use stalls::Stall;
-use std::collections::BTreeMap;
 use storage::{DiskRequest, SnapshotId};
 
 mod barrier;
@@ -73,7 +72,7 @@ pub(super) struct Export {
     /// The `+FULLRESYNC` line before the file.
     preamble: Vec<u8>,
     /// The index of each database at the barrier.
-    databases: BTreeMap<DatabaseId, u64>,
+    databases: OrdMap<DatabaseId, u64>,
     /// The optional features in the file so far.
     needs: Needs,
     barrier: Barrier,
@@ -283,7 +282,7 @@ impl Exporter<'_> {
             buffered: (!replconf.capa_eof).then(Vec::new),
             replid: replid.clone(),
             preamble: Vec::new(),
-            databases: BTreeMap::new(),
+            databases: OrdMap::new(),
             needs: Needs::default(),
             barrier: Barrier::default(),
             restarts: 0,
@@ -600,6 +599,6 @@ pub(super) fn sync_error(why: &str) -> Vec<u8> {
 }
 
 /// The index of each database that this node can read.
-fn database_numbers(databases: &[Option<DatabaseId>]) -> BTreeMap<DatabaseId, u64> {
+fn database_numbers(databases: &[Option<DatabaseId>]) -> OrdMap<DatabaseId, u64> {
     databases.iter().zip(0..).filter_map(|(id, number)| Some(((*id)?, number))).collect()
 }

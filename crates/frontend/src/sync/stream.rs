@@ -21,13 +21,13 @@ use base::{Duration, GroupId, Index, Time};
 use bytes::Bytes;
 use env::api::{ClientId, Level};
 
+use base::OrdMap;
 pub(super) use follower::Address;
 use follower::{Follower, State};
 use keyspace::journal::Command;
 use output::Output;
 use shard::change_stream::AppliedChange;
 use status::replication::{ReplicationStatus, StoppedFollower};
-use std::collections::BTreeMap;
 use stopped::Stopped;
 
 mod backlog;
@@ -42,9 +42,9 @@ const PING_PERIOD: Duration = Duration::from_secs(10);
 /// The stream and its followers.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationStream {
-    followers: BTreeMap<ClientId, Follower>,
+    followers: OrdMap<ClientId, Follower>,
     backlog: Backlog,
-    stopped: BTreeMap<Address, Stopped>,
+    stopped: OrdMap<Address, Stopped>,
     /// When a snapshot last turned out to be impossible for any client, and why.
     obstacle: Option<(Time, String)>,
     /// The number of log entries that this node had applied when the stream began. `None` while no follower
@@ -56,7 +56,7 @@ pub(crate) struct ReplicationStream {
     selected: Option<usize>,
     streamed_at: Time,
     /// The function libraries as last streamed; `libraries_index` is the catalog index that they reflect.
-    libraries: BTreeMap<String, Bytes>,
+    libraries: OrdMap<String, Bytes>,
     libraries_index: Index,
 }
 

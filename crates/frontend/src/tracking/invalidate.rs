@@ -18,7 +18,7 @@ use super::{Invalidator, Tracker, TrackingTable};
 use crate::connection::Connections;
 use crate::connection::ids::public_id;
 use crate::pubsub::INVALIDATE_CHANNEL;
-use base::{Duration, GroupId};
+use base::{Duration, GroupId, OrdMap, OrdSet};
 use bytes::Bytes;
 use command::Spec;
 use env::Env;
@@ -27,7 +27,6 @@ use env::request::ConnectionId;
 use keyspace::ChangedKey;
 use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// While changes can't be observed, clients in broadcast mode are told at this interval to flush their
 /// caches.
@@ -165,7 +164,7 @@ impl Invalidator<'_> {
             let missing = self.raft.leaders().hint(*group).and_then(|state| state.missing_since);
             missing.is_some_and(|since| self.env.now().since(since) > self.env.silence_timeout())
         };
-        let unobserved: BTreeSet<GroupId> = match prompt {
+        let unobserved: OrdSet<GroupId> = match prompt {
             true => self.raft.leaders().leaderless_shards().filter(is_lost).collect(),
             false => self.raft.view().shards.iter().copied().collect(),
         };
@@ -188,7 +187,7 @@ impl Invalidator<'_> {
             && self.raft.view().failover.reports_missed_messages()
         {
             self.tracking.flushed_at = now;
-            let clients: BTreeSet<ClientId> = self.tracking.prefixes.values().flatten().copied().collect();
+            let clients: OrdSet<ClientId> = self.tracking.prefixes.values().flatten().copied().collect();
             clients.into_iter().for_each(|id| self.invalidate(id, None));
         }
     }
@@ -209,7 +208,7 @@ impl Invalidator<'_> {
     pub(crate) fn update_tracking_enabled(&mut self) {
         self.raft.observers_mut().set_tracking(self.env, !self.tracking.is_empty());
         if !self.raft.observers().is_tracking() {
-            self.tracking.unobserved = BTreeSet::new();
+            self.tracking.unobserved = OrdSet::new();
         }
     }
 
@@ -222,7 +221,7 @@ impl Invalidator<'_> {
     /// Sends the invalidations for the queued changes, in order.
     pub(crate) fn flush_invalidations(&mut self) {
         let mut flushed = false;
-        let mut broadcast: BTreeMap<Bytes, BTreeMap<Bytes, Option<ClientId>>> = BTreeMap::new();
+        let mut broadcast: OrdMap<Bytes, OrdMap<Bytes, Option<ClientId>>> = OrdMap::new();
         for change in self.raft.observers_mut().take_key_changes() {
             match change.key {
                 // One command may empty many databases.
@@ -347,7 +346,7 @@ impl Invalidator<'_> {
     /// Invalidates a command's keys right after its reply, because their changes can't be observed.
     pub(crate) fn invalidate_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         let Some(id) = self.connections.id_of(connection) else { return };
-        let keys: BTreeSet<&[u8]> = spec.keys(args).into_iter().collect();
+        let keys: OrdSet<&[u8]> = spec.keys(args).into_iter().collect();
         for key in keys {
             self.invalidate(id, Some(&[key]));
         }
@@ -365,8 +364,8 @@ impl Invalidator<'_> {
     pub(crate) fn track_script_accesses(
         &mut self,
         client: ClientId,
-        mut keys: BTreeSet<Bytes>,
-        written: BTreeSet<Bytes>,
+        mut keys: OrdSet<Bytes>,
+        written: OrdSet<Bytes>,
     ) {
         let Some(tracker) = self.tracking.of(client) else { return };
         if tracker.broadcast {

@@ -12,9 +12,9 @@ use crate::contexts::missing_from;
 use crate::gossip::{Effect, send};
 use crate::message::{Division, Repair};
 use crate::source::Source;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use base::{Context, Digest, Duration, NodeId, Outbox, Range, Time};
+use base::{Context, Digest, Duration, NodeId, OrdMap, Outbox, Range, Time};
 use bytes::Bytes;
 
 /// The polling interval while the apply backlog is too large.
@@ -66,9 +66,9 @@ pub(crate) struct RangeRepair {
     /// Ranges to fetch, with their entry counts.
     to_fetch: VecDeque<(Range, u64)>,
     /// Requests in flight, by id.
-    requests: BTreeMap<u64, Request>,
+    requests: OrdMap<u64, Request>,
     /// Parts that are being compared in this node's log.
-    comparing: BTreeMap<u64, Comparing>,
+    comparing: OrdMap<u64, Comparing>,
     /// The next time to send requests or poll.
     next: Option<Time>,
     /// Once all ranges have arrived: the deadline for them to become consistent.
@@ -134,8 +134,8 @@ impl RangeRepair {
             target: theirs.context.clone(),
             to_divide: VecDeque::from([Range::ALL]),
             to_fetch: VecDeque::new(),
-            requests: BTreeMap::new(),
-            comparing: BTreeMap::new(),
+            requests: OrdMap::new(),
+            comparing: OrdMap::new(),
             next: Some(Time::ZERO),
             consistent_by: None,
             progress: Progress { entries: theirs.digest.entries, ..Progress::default() },

@@ -1,14 +1,14 @@
 //! The buffer of recent deltas, which serves pulls from peers that missed some.
 
 use crate::message::Delta;
-use alloc::collections::{BTreeMap, VecDeque};
-use base::{Dots, Origin};
+use alloc::collections::VecDeque;
+use base::{Dots, OrdMap, Origin};
 
 /// A size-bounded FIFO of deltas.
 #[derive(Debug, Default)]
 pub(crate) struct DeltaBuffer {
     /// Keyed by origin and first dot. The deltas of one origin don't overlap.
-    deltas: BTreeMap<(Origin, u64), Delta>,
+    deltas: OrdMap<(Origin, u64), Delta>,
     /// Oldest first.
     order: VecDeque<(Origin, u64)>,
     bytes: usize,

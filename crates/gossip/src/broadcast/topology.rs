@@ -47,7 +47,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::BTreeSet;
+    use base::OrdSet;
 
     fn topologies(count: u32) -> Vec<Topology> {
         let all = || (1..=count).map(|node| NodeId(node * 3));
@@ -62,7 +62,7 @@ mod tests {
             for root in [NodeId(3), NodeId(4), NodeId(count * 3)] {
                 let reached: Vec<NodeId> =
                     all.iter().flat_map(|topology| topology.children(root, 8, 6)).collect();
-                let once: BTreeSet<NodeId> = reached.iter().copied().collect();
+                let once: OrdSet<NodeId> = reached.iter().copied().collect();
                 assert_eq!(
                     (reached.len(), once.len()),
                     (count as usize - 1, count as usize - 1),
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn neighbour_in_degree_is_uniform() {
         for count in [1_u32, 2, 3, 4, 5, 8, 31, 32, 100] {
-            let mut received = alloc::collections::BTreeMap::<NodeId, u32>::new();
+            let mut received = base::OrdMap::<NodeId, u32>::new();
             for topology in topologies(count) {
                 let of_one: Vec<NodeId> = topology.neighbours(3).collect();
                 assert!(!of_one.contains(&topology.nodes[topology.me]), "{count} nodes: {of_one:?}");

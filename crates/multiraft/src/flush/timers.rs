@@ -7,9 +7,8 @@
 
 use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
-use base::{Core, GroupId, Time};
+use base::{Core, GroupId, OrdSet, Time};
 use env::{Env, Io};
-use std::collections::BTreeSet;
 
 /// The deadlines of all replicas.
 #[derive(Debug, Default)]
@@ -26,7 +25,7 @@ pub struct Timers {
 #[derive(Debug, Default)]
 struct Deadlines {
     by_group: Vec<Time>,
-    in_order: BTreeSet<(Time, GroupId)>,
+    in_order: OrdSet<(Time, GroupId)>,
 }
 
 /// The next deadlines of one replica.

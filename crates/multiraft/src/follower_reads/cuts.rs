@@ -8,7 +8,7 @@ use super::queue::permits_read;
 use super::{Follower, Followers, is_locked, suits_followers};
 use crate::indexes::ForkRequest;
 use crate::shared::Context;
-use base::{GroupId, MappingEpoch};
+use base::{GroupId, MappingEpoch, OrdMap};
 use bytes::Bytes;
 use catalog::Feature;
 use env::Env;
@@ -18,7 +18,7 @@ use env::wire::reads::Point;
 use search::{Definition, Fork};
 use shard::op::Op;
 use shard::{StateMachine, lock_set};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use twophase::Part as TxnPart;
 
 /// The results of the parts of a cut.
@@ -27,14 +27,14 @@ pub struct CutResult {
     /// The outcome of each shard's operations.
     pub outcomes: Vec<(GroupId, Bytes)>,
     /// The forks, by their position among the parts.
-    pub forks: BTreeMap<usize, Fork>,
+    pub forks: OrdMap<usize, Fork>,
 }
 
 /// A node's cuts.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
     last_id: u64,
-    active: BTreeMap<u64, Cut>,
+    active: OrdMap<u64, Cut>,
     finished: VecDeque<(Waiter, Option<CutResult>)>,
 }
 
@@ -85,7 +85,7 @@ impl Cuts {
     /// Fails the cuts that a grant covers only in part. `covered` has the number of covered parts of each
     /// cut. A search also fails unless this node `has_catalog`, that is, the leader's definitions of the
     /// indexes.
-    pub(super) fn check_grant(&mut self, env: &mut Env, covered: BTreeMap<u64, usize>, has_catalog: bool) {
+    pub(super) fn check_grant(&mut self, env: &mut Env, covered: OrdMap<u64, usize>, has_catalog: bool) {
         for (id, parts) in covered {
             let Some(cut) = self.active.get(&id) else { continue };
             let is_whole = parts == cut.parts || base::bug!(env.config().bugs.reads.cut_mixes_grants);
@@ -115,7 +115,7 @@ impl Cuts {
 impl Followers<'_> {
     /// Begins a cross-shard read at this node's followers, if that is likely to succeed. Returns whether the
     /// read has begun. The result comes from `poll_cut`.
-    pub fn read_cut(&mut self, env: &mut Env, waiter: Waiter, parts: &BTreeMap<GroupId, TxnPart>) -> bool {
+    pub fn read_cut(&mut self, env: &mut Env, waiter: Waiter, parts: &OrdMap<GroupId, TxnPart>) -> bool {
         let is_plain = |part: &TxnPart| {
             lock_set::decode(&part.operations).is_some_and(|(_, it)| {
                 it.watched.is_empty()

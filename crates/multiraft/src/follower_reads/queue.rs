@@ -9,7 +9,7 @@ use crate::replica::long_operations::start_long_read;
 use crate::replica::read::shows_time;
 use crate::shared::{Context, Shared};
 use crate::values::reads::{Reader, start_if_cold};
-use base::{Duration, GroupId, Index, MappingEpoch, NodeId, Time};
+use base::{Duration, GroupId, Index, MappingEpoch, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use command::Scope;
 use command::spec::Group;
@@ -20,7 +20,7 @@ use env::trace::record::Kind;
 use env::wire::reads::Point;
 use shard::StateMachine;
 use shard::op::{Invocation, Op, decode_op, encode_invocation};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// A follower that has lagged forwards its reads for at least this long, since each missed grant costs a
@@ -126,7 +126,7 @@ impl ReadQueue {
         cx: &mut Context,
         number: u64,
         point: Option<Point>,
-        parts: &mut BTreeMap<u64, usize>,
+        parts: &mut OrdMap<u64, usize>,
     ) {
         for batch in &mut self.batches {
             let BatchState::Requested(request) = batch.state else { continue };
@@ -140,7 +140,7 @@ impl ReadQueue {
         }
     }
 
-    pub(super) fn forward_reads_of(&mut self, cx: &mut Context, clients: &BTreeSet<ClientId>) {
+    pub(super) fn forward_reads_of(&mut self, cx: &mut Context, clients: &OrdSet<ClientId>) {
         for Batch { reads, queries, .. } in &mut self.batches {
             for (ticket, range) in reads.extract_if(.., |(ticket, _)| clients.contains(&ticket.client())) {
                 forward(cx, self.group, ticket, &queries[range]);
@@ -212,7 +212,7 @@ impl Follower<'_> {
         self.read_queue.reached = grant.or(self.read_queue.reached);
         self.begin_reads(cx.env, cx.shared);
         let keeps_order = !base::bug!(self.machine.bugs().reads.successors_stay);
-        let mut forwarded = BTreeSet::new();
+        let mut forwarded = OrdSet::new();
         for (ticket, range) in reads {
             let (query, grant) =
                 (&queries[range], grant.as_ref().filter(|_| !forwarded.contains(&ticket.client())));
@@ -316,7 +316,7 @@ mod tests {
                 SentRequest { number, leader: NodeId(2), sent_at: Time::ZERO, epoch: MappingEpoch::FIRST };
             queue.close_batch(&mut node.context(), request);
         }
-        queue.record_grant(&mut node.context(), 1, None, &mut BTreeMap::new());
+        queue.record_grant(&mut node.context(), 1, None, &mut OrdMap::new());
         let refused = queue.batches.iter().map(|batch| matches!(batch.state, BatchState::Refused));
         assert_eq!(Vec::from_iter(refused), [true, true, false]);
     }

@@ -3,11 +3,11 @@
 use super::queue::{BatchState, SentRequest};
 use super::{Followers, round_trip};
 use crate::groups::{MultiRaft, Replicas};
-use base::{Acknowledgement, Duration, GroupId, NodeId, Time};
+use base::{Acknowledgement, Duration, GroupId, NodeId, OrdMap, Time};
 use catalog::Feature;
 use env::Io;
 use env::wire::reads::{Grant, ReadMessage, RequestId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Once this many requests to a node are in flight, further requests are sent `REQUEST_INTERVAL` apart.
 /// Waiting for an answer instead would cost reads on a long link a second round trip.
@@ -24,7 +24,7 @@ pub(super) struct Requests {
     /// The groups with an open batch.
     unsent: Vec<GroupId>,
     /// The numbers and times of the last unanswered requests to each node.
-    in_flight: BTreeMap<NodeId, VecDeque<(u64, Time)>>,
+    in_flight: OrdMap<NodeId, VecDeque<(u64, Time)>>,
     send_at: Option<Time>,
     expire_at: Option<Time>,
 }
@@ -77,7 +77,7 @@ impl Followers<'_> {
         let (unsent, has_late) =
             (std::mem::take(&mut requests.unsent), requests.expire_at.is_some_and(|at| at <= now));
         requests.send_at = None;
-        let mut by_leader = BTreeMap::<NodeId, Vec<GroupId>>::new();
+        let mut by_leader = OrdMap::<NodeId, Vec<GroupId>>::new();
         for group in unsent {
             if let Some(leader) =
                 self.shared.leaders.leader_of(self.replicas, io.env, group).filter(|it| *it != io.env.me())
@@ -125,7 +125,7 @@ impl Followers<'_> {
         if let Some(sent) = self.shared.follower_reads.requests.in_flight.get_mut(&from) {
             sent.retain(|(number, _)| *number > id.number);
         }
-        let mut parts = BTreeMap::new();
+        let mut parts = OrdMap::new();
         for &(group, point) in &points {
             if let Some(replica) = self.replicas.get_mut(group) {
                 replica.read_queue.record_grant(&mut self.shared.context(io), id.number, point, &mut parts);

@@ -4,12 +4,11 @@
 use super::Followers;
 use super::queue::permits_read;
 use crate::indexes::ForkRequest;
-use base::{Duration, GroupId, MappingEpoch, Time};
+use base::{Duration, GroupId, MappingEpoch, OrdMap, Time};
 use env::Env;
 use env::wire::reads::Point;
 use search::{Definition, Fork};
 use shard::op::{Invocation, Op};
-use std::collections::BTreeMap;
 
 /// Grants are renewed for this long after the last read.
 const RENEWAL_TIME: Duration = Duration::from_secs(10);
@@ -20,7 +19,7 @@ const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The followers that renew their grants.
 #[derive(Debug, Default)]
 pub(super) struct Renewals {
-    until: BTreeMap<GroupId, Time>,
+    until: OrdMap<GroupId, Time>,
     next_at: Time,
 }
 

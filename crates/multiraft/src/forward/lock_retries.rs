@@ -7,13 +7,12 @@
 
 use super::{Forwarder, PendingRequest};
 use crate::shared::Context;
-use base::{Duration, Time};
+use base::{Duration, OrdMap, Time};
 use env::Env;
 use env::api::{ClientId, PipelineOrder};
 use env::request::{Outcome, Request, Waiter};
 use env::wire::ForwardOp;
 use shard::errors::RequestError;
-use std::collections::BTreeMap;
 
 /// The delay before a retry.
 pub(super) const LOCK_BACKOFF: Duration = Duration::from_millis(40);
@@ -110,7 +109,7 @@ impl Forwarder {
         }
         let last_of =
             |it: &LockRetry| Some((client_of(it.waiter())?, it.requests.iter().map(|it| it.id).max()?));
-        let mut last = BTreeMap::from_iter(self.lock_retries.iter().filter_map(last_of));
+        let mut last = OrdMap::from_iter(self.lock_retries.iter().filter_map(last_of));
         let all =
             self.pending.iter().map(|it| last.insert(client_of(it.waiter)?, it.id).filter(|id| *id < it.id));
         Vec::from_iter(all).split_off(self.sent)

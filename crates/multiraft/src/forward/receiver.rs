@@ -6,7 +6,7 @@
 use crate::replica::Replica;
 use crate::replica::large_reads::awaits_link;
 use crate::shared::Context;
-use base::{GroupId, NodeId, SessionId};
+use base::{GroupId, NodeId, OrdMap, OrdSet, SessionId};
 use bytes::Bytes;
 use env::Env;
 use env::request::{Confirmation, Outcome, Waiter};
@@ -16,14 +16,14 @@ use raft::Round;
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::{Op, RequestId, decode_op, encode_op};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// A session remembers this many requests that it has rejected for a lock.
 const LOCKED_MAX: usize = 4096;
 
 /// A leader's forwarding sessions, by gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(BTreeMap<NodeId, SessionState>);
+pub(crate) struct Sessions(OrdMap<NodeId, SessionState>);
 
 /// This leader's state for one gateway's forwarding session, in the current term.
 #[derive(Debug)]
@@ -41,9 +41,9 @@ struct SessionState {
     watermark: u64,
     /// The outcomes of writes that were rejected without a log entry, so that a duplicate gets the same
     /// outcome. The session moves past these writes when the watermark does.
-    rejected: BTreeMap<u64, Outcome>,
+    rejected: OrdMap<u64, Outcome>,
     /// The ids of requests that were rejected for a lock. An id stays until its successor is rejected too.
-    locked: BTreeSet<u64>,
+    locked: OrdSet<u64>,
 }
 
 impl Replica {
@@ -316,8 +316,8 @@ impl Sessions {
                     last_round: Round::default(),
                     queued: VecDeque::new(),
                     watermark: 0,
-                    rejected: BTreeMap::new(),
-                    locked: BTreeSet::new(),
+                    rejected: OrdMap::new(),
+                    locked: OrdSet::new(),
                 };
                 self.0.insert(session.node, state);
                 true

@@ -11,14 +11,13 @@
 use super::{MultiRaft, REPLICA_GONE, ReplicaState, Replicas};
 use crate::replica::Replica;
 use crate::startup::{LoadingReplica, Source};
-use base::{GroupId, ReplicaId, Time};
+use base::{GroupId, OrdMap, ReplicaId, Time};
 use catalog::state::splits::OpenSplit;
 use env::api::Level;
 use env::{Env, Io};
 use routing::SlotRange;
 use shard::op::Split;
 use shard::state_machine::split::Half;
-use std::collections::BTreeMap;
 use storage::{RecoveredGroup, SnapshotId, SnapshotRecord};
 
 /// Why an inherited replica is damaged.
@@ -30,7 +29,7 @@ pub(crate) struct Children {
     /// The halves that aren't replicas yet.
     detached: Vec<Detached>,
     /// The parent of each child that has no snapshot of its own, by child.
-    parents: BTreeMap<GroupId, GroupId>,
+    parents: OrdMap<GroupId, GroupId>,
 }
 
 /// The half of a shard that a split has detached, and the split's log entry.
@@ -58,7 +57,7 @@ impl Children {
 
     /// Finds the parents of the inherited replicas. The existence of a child proves that its split is
     /// committed.
-    pub(crate) fn recover(&mut self, groups: &mut BTreeMap<GroupId, RecoveredGroup>) {
+    pub(crate) fn recover(&mut self, groups: &mut OrdMap<GroupId, RecoveredGroup>) {
         let origin_of =
             |group: &RecoveredGroup| Some(group.snapshot.as_ref().filter(|it| it.is_inherited())?.id());
         let children: Vec<_> =

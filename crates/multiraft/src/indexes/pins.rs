@@ -7,7 +7,7 @@
 use super::{Indexer, Indexes};
 use crate::groups::MultiRaft;
 use base::codec::{Decode, Encode};
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::api::LongWork;
 use env::request::{Outcome, Waiter};
@@ -16,7 +16,6 @@ use env::wire::indexes::{PinAnswer, PinQuestion};
 use env::{Env, Io};
 use search::wire::{Answer, Question};
 use shard::op::Op;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A question is repeated after this long, in case its link has broken.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
@@ -24,9 +23,9 @@ const RESEND_AFTER: Duration = Duration::from_millis(500);
 /// The questions in progress.
 #[derive(Debug, Default)]
 pub(super) struct PinQuestions {
-    asked: BTreeMap<u64, Asked>,
+    asked: OrdMap<u64, Asked>,
     /// The asking node and the id of each question that another thread is answering.
-    running: BTreeSet<(NodeId, u64)>,
+    running: OrdSet<(NodeId, u64)>,
 }
 
 #[derive(Debug)]
@@ -34,7 +33,7 @@ struct Asked {
     question: PinQuestion,
     waiter: Waiter,
     sent_at: Time,
-    awaited: BTreeSet<NodeId>,
+    awaited: OrdSet<NodeId>,
     /// The leader's answer, if the leader lacks the pin. The answer gives the reason.
     refusal: Option<Bytes>,
 }

@@ -4,9 +4,8 @@
 use super::{Indexes, Searches};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::GroupId;
+use base::{GroupId, OrdSet};
 use env::stats::SearchStats;
-use std::collections::BTreeSet;
 
 /// The established indexes: the indexes that have been complete on this node, or that existed at its start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,12 +55,12 @@ impl Indexes<'_> {
 
     /// The number of indexes that this node is rebuilding.
     pub fn count_rebuilds(&self) -> u64 {
-        BTreeSet::from_iter(self.replicas.iter().flat_map(|it| self.rebuilding(it.group))).len() as u64
+        OrdSet::from_iter(self.replicas.iter().flat_map(|it| self.rebuilding(it.group))).len() as u64
     }
 
     /// The state of this node's indexes.
     pub fn stats(&self) -> SearchStats {
-        let (mut stats, mut building) = (SearchStats::default(), BTreeSet::new());
+        let (mut stats, mut building) = (SearchStats::default(), OrdSet::new());
         for replica in self.replicas.iter() {
             let (documents, failures) = replica.machine.indexes().counts();
             stats.documents += documents;

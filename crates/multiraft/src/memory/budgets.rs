@@ -9,7 +9,7 @@ use crate::memory::eviction::Evictor;
 use crate::per_group::Totals;
 use crate::replica::Replica;
 use crate::replica::admission::{gap_bytes, growing_databases, growth_of};
-use base::{DatabaseId, GroupId};
+use base::{DatabaseId, GroupId, OrdMap, OrdSet};
 use bytes::Bytes;
 use catalog::memory::EvictionPolicy;
 use catalog::state::databases::{is_available, is_consistent};
@@ -17,7 +17,6 @@ use env::request::{Outcome, Waiter};
 use env::{Env, Io};
 use shard::errors::RequestError;
 use shard::op::Op;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Local databases grow only while the node's data is below this percentage of its limit.
 pub(super) const LOCAL_PERCENT: u64 = 90;
@@ -46,7 +45,7 @@ impl Limit {
 /// The databases that are local to this node, or have a limit or a policy of their own.
 #[derive(Debug, Default)]
 pub(crate) struct Budgets {
-    databases: BTreeMap<DatabaseId, Budget>,
+    databases: OrdMap<DatabaseId, Budget>,
     /// The bytes of `Limit::Local`, or 0 if there is no such limit.
     local_bytes: u64,
     has_limits: bool,
@@ -207,7 +206,7 @@ impl Memory {
     /// Takes the budgets from the catalog.
     pub(crate) fn refresh_budgets(&mut self, replicas: &Replicas, env: &Env) {
         let Some(catalog) = replicas.catalog() else { return };
-        let (mut databases, engines) = (BTreeMap::new(), catalog.engines_with(env.me()) as u64);
+        let (mut databases, engines) = (OrdMap::new(), catalog.engines_with(env.me()) as u64);
         for (index, record) in catalog.databases() {
             let (options, is_local) = (&record.options, record.is_local_to(env.me()));
             if is_local || options.maxmemory > 0 || options.policy.is_some() {
@@ -254,7 +253,7 @@ impl Evictor<'_> {
         let Some(bytes) = growth_of(op) else { return Ok(()) };
         let bytes = bytes
             + self.replicas.wake(self.shared, group).map_or(0, |replica| gap_bytes(&mut replica.machine, op));
-        let mut databases = if bytes < LARGE_WRITE_BYTES { BTreeSet::new() } else { growing_databases(op) };
+        let mut databases = if bytes < LARGE_WRITE_BYTES { OrdSet::new() } else { growing_databases(op) };
         match databases.pop_first() {
             Some(database) if databases.is_empty() => self.shared.memory.check_fit(database, bytes),
             _ => Ok(()),

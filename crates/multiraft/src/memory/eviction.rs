@@ -11,7 +11,7 @@ use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::submit::encoded;
-use base::{DatabaseId, Duration, GroupId, NodeId, Revision, Rng, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, NodeId, OrdMap, OrdSet, Revision, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::RESTORE_KEY;
 use catalog::memory::EvictionStrategy;
@@ -22,7 +22,6 @@ use env::{Env, Io};
 use keyspace::Keyspace;
 use keyspace::eviction::{Among, Candidate};
 use shard::op::{Evicted, Op};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The capacity of the eviction pool.
 const POOL_MAX: usize = 16;
@@ -41,7 +40,7 @@ const TURN: Duration = Duration::from_millis(500);
 const TURNS_MAX: usize = 4;
 
 /// One pool for each step of eviction: by node, limit, policy, and whether the policy is the databases' own.
-pub(crate) type EvictionPools = BTreeMap<(NodeId, Limit, &'static str, bool), EvictionPool>;
+pub(crate) type EvictionPools = OrdMap<(NodeId, Limit, &'static str, bool), EvictionPool>;
 
 /// The best sampled candidates not yet evicted, best last.
 #[derive(Debug, Default)]
@@ -71,7 +70,7 @@ type LedShard = (usize, u64);
 
 /// The keys chosen in this step, by replica and database.
 #[derive(Default)]
-struct Chosen(BTreeMap<(usize, DatabaseId), BTreeSet<Bytes>>);
+struct Chosen(OrdMap<(usize, DatabaseId), OrdSet<Bytes>>);
 
 /// The state needed to choose victims.
 struct Search<'a> {
@@ -171,7 +170,7 @@ impl Evictor<'_> {
             .filter_map(|it| Some((it.group.0 as usize, it.machine.keyspace()?.candidates(among))))
             .collect();
         let now = io.env.wall();
-        let (mut chosen, mut count) = (BTreeMap::<usize, Vec<Victim>>::new(), 0);
+        let (mut chosen, mut count) = (OrdMap::<usize, Vec<Victim>>::new(), 0);
         let keys_max = keys_max(memory.limits.tenacity);
         let awaits_peer = quota.node == io.env.me() && self.awaits_peer_eviction(io.env, among);
         let mut excess =

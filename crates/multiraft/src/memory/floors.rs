@@ -6,10 +6,9 @@
 
 use super::Memory;
 use super::budgets::Limit;
-use base::{GroupId, Slot};
+use base::{GroupId, OrdMap, Slot};
 use env::wire::usage::{DataUsage, MemoryReport};
 use routing::SlotMap;
-use std::collections::BTreeMap;
 
 /// A shard's floor is `1 / FLOOR_SHARE` of the memory that falls to its slots.
 const FLOOR_SHARE: u64 = 4;
@@ -19,7 +18,7 @@ const CANDIDATES_MIN: u64 = 16;
 
 /// The floors under one limit of one node.
 #[derive(Debug, Default)]
-pub(super) struct Floors(BTreeMap<GroupId, u64>);
+pub(super) struct Floors(OrdMap<GroupId, u64>);
 
 impl Floors {
     /// Whether a shard of this size is at or below its floor, and so keeps its keys.

@@ -6,16 +6,15 @@ use super::quotas::CAPPED_PERCENT;
 use super::usage::{by_leaders, part_of};
 use super::{Memory, MemoryView};
 use base::meter::{Allowance, request_bytes_max};
-use base::{GroupId, NodeId};
+use base::{GroupId, NodeId, OrdMap};
 use catalog::Catalog;
 use catalog::command::{CatalogCommand, CatalogOutcome};
 use catalog::forecast::{Addition, Forecast, NodeCapacity};
 use catalog::state::databases::{Mode, is_consistent};
 use env::Env;
-use std::collections::BTreeMap;
 
 /// The size of each shard, and each node's capacity and contents.
-type Measures = (BTreeMap<GroupId, u64>, BTreeMap<NodeId, NodeCapacity>);
+type Measures = (OrdMap<GroupId, u64>, OrdMap<NodeId, NodeCapacity>);
 
 impl MemoryView<'_> {
     /// The forecast for the members that have reported, under the placement of `catalog`.
@@ -40,7 +39,7 @@ impl MemoryView<'_> {
         let shards = by_leaders(reports.clone(), local_group).into_iter();
         let sizes = shards.map(|(group, (_, replica))| (group, size(replica))).collect();
         let nodes = reports.map(|(node, report)| {
-            let mut held = BTreeMap::from_iter(report.replicas.iter().map(|(group, it)| (*group, size(it))));
+            let mut held = OrdMap::from_iter(report.replicas.iter().map(|(group, it)| (*group, size(it))));
             let local_bytes = held.remove(&local_group).unwrap_or(0);
             let memory_bytes = match bytes.filter(|_| limit != Limit::Node || !report.is_capped) {
                 // Each engine has a whole local or available database.

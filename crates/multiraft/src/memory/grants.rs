@@ -14,13 +14,12 @@ use super::Memory;
 use crate::groups::MultiRaft;
 use crate::shared::Context;
 use base::meter::Allowance;
-use base::{Duration, GroupId, Index, Time};
+use base::{Duration, GroupId, Index, OrdSet, Time};
 use catalog::Feature;
 use env::Env;
 use raft::Raft;
 use shard::StateMachine;
 use shard::spending::Grant;
-use std::collections::BTreeSet;
 
 /// The working memory that every operation gets, however little room there is.
 const WORK_BYTES_MIN: u32 = 4 << 10;
@@ -149,7 +148,7 @@ impl MultiRaft {
     pub(super) fn count_leading_nodes(&mut self, env: &Env) {
         if self.shared.memory.may_grant(env) {
             let leaders = self.view.shards.iter().filter_map(|shard| self.leader_of(env, *shard));
-            self.shared.memory.turns.leading_nodes = BTreeSet::from_iter(leaders).len();
+            self.shared.memory.turns.leading_nodes = OrdSet::from_iter(leaders).len();
         }
     }
 }

@@ -7,11 +7,10 @@ use super::budgets::{Limit, Victims};
 use super::eviction::evictable_keys;
 use crate::groups::Replicas;
 use crate::replica::Replica;
-use base::{Duration, GroupId, Time, UnixMillis};
+use base::{Duration, GroupId, OrdMap, Time, UnixMillis};
 use catalog::memory::EvictionStrategy;
 use env::Env;
 use keyspace::eviction::{Among, Candidate};
-use std::collections::BTreeMap;
 
 /// The most shards that are sampled in one period. `SAMPLES` keys are sampled in each shard.
 const SHARDS_MAX: usize = 16;
@@ -27,7 +26,7 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// The last estimates.
 #[derive(Debug, Default)]
 pub(super) struct Priorities {
-    by_group: BTreeMap<(GroupId, Limit), u32>,
+    by_group: OrdMap<(GroupId, Limit), u32>,
     last_sampled: GroupId,
     sampled_at: Time,
     /// The memory in use at the last sampling. Without writes nothing is evicted, and new estimates would

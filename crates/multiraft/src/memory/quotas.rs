@@ -8,11 +8,10 @@ use super::floors::Floors;
 use super::quota::{EvictionState, Others, Quota};
 use super::usage::{by_leaders, part_of};
 use super::{Accounting, Memory, MemoryView};
-use base::{DatabaseId, Duration, GroupId, NodeId, Time};
+use base::{DatabaseId, Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use catalog::state::databases::is_consistent;
 use env::Env;
 use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The shortest period of eviction. A long round trip extends the period, so that the evictions of the
 /// previous period are known.
@@ -33,7 +32,7 @@ pub(super) struct Quotas {
     /// The quotas, in the order in which keys are evicted for them.
     pub(super) all: Vec<Quota>,
     /// The groups that this node led when the quotas were derived.
-    led: BTreeSet<GroupId>,
+    led: OrdSet<GroupId>,
     is_valid: bool,
     /// Whether the other nodes must learn of a change of the leaderships or the catalog.
     has_news: bool,
@@ -190,7 +189,7 @@ impl MemoryView<'_> {
         me: NodeId,
         (node, report): (NodeId, &MemoryReport),
         limit: Limit,
-        leaders: &BTreeMap<GroupId, (NodeId, &ReplicaUsage)>,
+        leaders: &OrdMap<GroupId, (NodeId, &ReplicaUsage)>,
         floors: &mut Floors,
     ) -> (Vec<GroupId>, Others) {
         let mut can_yield = false;
@@ -242,7 +241,7 @@ impl Accounting<'_> {
         let mut all =
             if self.memory.is_limited() { self.memory_view().derive_quotas(env) } else { Vec::new() };
         let (memory, round_trip) = (&mut *self.memory, env.round_trips().max().unwrap_or_default());
-        let former = BTreeMap::from_iter(memory.quotas.all.iter().map(|it| ((it.node, it.limit), it)));
+        let former = OrdMap::from_iter(memory.quotas.all.iter().map(|it| ((it.node, it.limit), it)));
         for quota in &mut all {
             quota.sums = memory.sums_of(quota);
             quota.resume(former.get(&(quota.node, quota.limit)).copied());

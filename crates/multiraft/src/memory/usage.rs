@@ -4,11 +4,10 @@
 use super::budgets::Limit;
 use super::{Accounting, Memory, MemoryView};
 use crate::replica::Replica;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, Time};
 use env::Env;
 use env::wire::PeerMessage;
 use env::wire::usage::{DataUsage, MemoryReport, ReplicaUsage};
-use std::collections::BTreeMap;
 
 /// The longest interval between two reports.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -24,7 +23,7 @@ const BYTES_MAX: u64 = 1 << 46;
 #[derive(Debug, Default)]
 pub(crate) struct UsageReports {
     /// The reports and their times. This node's own entry is the last report that it has sent.
-    reports: BTreeMap<NodeId, (Time, MemoryReport)>,
+    reports: OrdMap<NodeId, (Time, MemoryReport)>,
 }
 
 impl UsageReports {
@@ -50,8 +49,8 @@ impl UsageReports {
 pub(super) fn by_leaders<'a>(
     reports: impl Iterator<Item = (NodeId, &'a MemoryReport)>,
     local_group: GroupId,
-) -> BTreeMap<GroupId, (NodeId, &'a ReplicaUsage)> {
-    let mut led = BTreeMap::<GroupId, (NodeId, &ReplicaUsage)>::new();
+) -> OrdMap<GroupId, (NodeId, &'a ReplicaUsage)> {
+    let mut led = OrdMap::<GroupId, (NodeId, &ReplicaUsage)>::new();
     for (node, report) in reports {
         for (group, replica) in report.replicas.iter().filter(|(group, _)| **group != local_group) {
             let rank = |it: &ReplicaUsage| (it.leads_in, it.total.bytes);
@@ -135,7 +134,7 @@ impl MemoryView<'_> {
             self.view.placement.contains_key(group) && split.is_none_or(|open| open.child != *group)
         };
         let placed = self.view.placement.iter().filter(|(_, placed)| placed.on_node(env.me()).is_some());
-        let mut replicas = BTreeMap::from_iter(placed.map(|(group, _)| (*group, ReplicaUsage::default())));
+        let mut replicas = OrdMap::from_iter(placed.map(|(group, _)| (*group, ReplicaUsage::default())));
         replicas.retain(|group, _| {
             !group.is_meta() && has_own_keys(group) && !self.identity.is_quarantined(*group)
         });

@@ -7,10 +7,9 @@
 
 use super::Observers;
 use crate::groups::MultiRaft;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdMap, Time};
 use env::Env;
 use env::wire::PeerMessage;
-use std::collections::BTreeMap;
 
 /// How long a subscription lasts.
 const SUBSCRIPTION_TTL: Duration = Duration::from_secs(1);
@@ -22,7 +21,7 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(super) struct CommitSubscribers {
     /// The subscribed peers, and when each subscription expires.
-    expiries: BTreeMap<NodeId, Time>,
+    expiries: OrdMap<NodeId, Time>,
     /// This node doesn't renew its own subscription before this time.
     renew_at: Time,
 }

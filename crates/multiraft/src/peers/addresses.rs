@@ -9,7 +9,7 @@
 
 use crate::groups::MultiRaft;
 use base::codec::Encode;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use catalog::command::CatalogCommand;
 use catalog::member::{Addresses, PeerAddress};
 use catalog::state::databases::Mode;
@@ -20,7 +20,6 @@ use env::request::Waiter;
 use env::wire::PeerMessage;
 use env::{Env, Io};
 use shard::op::Op;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// How long a readmitted node may be silent: longer than the driver's pause between two dials.
@@ -39,7 +38,7 @@ const SHARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Addresses that are dialed instead of the addresses that the catalog records.
 #[derive(Debug, Default)]
 pub(crate) struct Relocations {
-    by_node: BTreeMap<NodeId, Relocation>,
+    by_node: OrdMap<NodeId, Relocation>,
     next_share: Time,
 }
 
@@ -55,10 +54,10 @@ pub struct Removals {
     /// When a member first reported that this node was removed from the cluster.
     noticed_at: Option<Time>,
     /// The members that have reported this node's removal.
-    rejected_by: BTreeSet<NodeId>,
+    rejected_by: OrdSet<NodeId>,
     /// The removed nodes that may hand over their available data, each with the time at which that permission
     /// ends.
-    pub(super) readmitted: BTreeMap<NodeId, Time>,
+    pub(super) readmitted: OrdMap<NodeId, Time>,
 }
 
 impl MultiRaft {

@@ -5,14 +5,14 @@
 //! shortest of many round trips, and it rises only if load can't explain the increase.
 
 use crate::groups::{MultiRaft, Replicas};
-use base::{Duration, GroupId, NodeId, ReplicaId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, ReplicaId, Time};
 use catalog::distances::Distances;
 use catalog::state::placement::Placement;
 use catalog::view::CatalogView;
 use env::Env;
 use env::wire::PeerMessage;
 use env::wire::distance::Distance;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// A distance needs at least this many round trips, two seconds' worth, and uses up to half a minute's worth.
 const SAMPLES_MIN: usize = 4;
@@ -32,7 +32,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// This node's measurements of round trips, and the conclusions from all members' measurements.
 #[derive(Debug, Default)]
 pub(crate) struct DistanceMeter {
-    samples: BTreeMap<NodeId, VecDeque<Sample>>,
+    samples: OrdMap<NodeId, VecDeque<Sample>>,
     /// The time of the last ping, and the process's CPU time until then.
     last_ping: (Time, u64),
     is_busy: bool,
@@ -41,9 +41,9 @@ pub(crate) struct DistanceMeter {
     /// The placement epoch for which `far_voters` and `far_nodes` were computed. `None` if a distance has
     /// changed.
     epoch: Option<u64>,
-    far_voters: BTreeSet<(GroupId, NodeId)>,
+    far_voters: OrdSet<(GroupId, NodeId)>,
     /// The nodes that are far from the quorum in most of their shards.
-    far_nodes: BTreeSet<NodeId>,
+    far_nodes: OrdSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,8 +100,8 @@ impl DistanceMeter {
         self.samples.iter().filter_map(distance).collect()
     }
 
-    fn find_far_voters(&mut self, placements: &BTreeMap<GroupId, Placement>) {
-        let mut excess = BTreeMap::<NodeId, i32>::new();
+    fn find_far_voters(&mut self, placements: &OrdMap<GroupId, Placement>) {
+        let mut excess = OrdMap::<NodeId, i32>::new();
         self.far_voters.clear();
         for (&group, placement) in placements {
             let far = self.distances.far_voters(placement);
@@ -166,7 +166,7 @@ impl MultiRaft {
     }
 
     /// The voters that are far from their group's quorum.
-    pub fn far_voters(&self) -> &BTreeSet<(GroupId, NodeId)> {
+    pub fn far_voters(&self) -> &OrdSet<(GroupId, NodeId)> {
         &self.distance.far_voters
     }
 }

@@ -2,12 +2,11 @@
 
 use crate::groups::{MultiRaft, Replicas};
 use crate::replica::membership::majority;
-use base::{DatabaseId, GroupId, NodeId, Term, Time};
+use base::{DatabaseId, GroupId, NodeId, OrdMap, OrdSet, Term, Time};
 use catalog::state::databases::is_consistent;
 use catalog::view::CatalogView;
 use env::Env;
 use env::wire::Leadership;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A group's leader, as reported by other nodes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,9 +30,9 @@ pub struct LeaderHint {
 pub(crate) struct LeaderHints {
     by_group: Vec<LeaderHint>,
     /// The groups whose hint has `missing_since`.
-    leaderless: BTreeSet<GroupId>,
+    leaderless: OrdSet<GroupId>,
     /// The quorum size that each peer has last reported for the groups that it leads.
-    majorities: BTreeMap<NodeId, u32>,
+    majorities: OrdMap<NodeId, u32>,
 }
 
 /// A handle that tells which groups have a leader, and how large their quorums are.
@@ -137,7 +136,7 @@ impl LeaderHints {
     }
 
     /// The groups that had no leader at their last tick.
-    pub(crate) fn leaderless(&self) -> &BTreeSet<GroupId> {
+    pub(crate) fn leaderless(&self) -> &OrdSet<GroupId> {
         &self.leaderless
     }
 

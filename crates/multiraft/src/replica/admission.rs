@@ -12,7 +12,7 @@ use crate::shared::{Context, Shared};
 use crate::values::entries::ReplicaValues;
 use base::database::Database;
 use base::meter::{Allowance, Overdraft};
-use base::{DatabaseId, GroupId, UnixMillis};
+use base::{DatabaseId, GroupId, OrdSet, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use catalog::state::databases::is_available;
@@ -23,7 +23,6 @@ use shard::errors::RequestError;
 use shard::op::upload::{Piece, UploadOp};
 use shard::op::{Invocation, Op, Transaction};
 use shard::{StateMachine, lock_set};
-use std::collections::BTreeSet;
 use twophase::Prepare;
 
 /// The growth that each counter's baseline counts as in a flush, including the baseline's place in the delta.
@@ -83,7 +82,7 @@ impl Admission<'_> {
         if cx.shared.memory.is_full((!is_on_all_nodes).then_some(group)) && !is_reserved {
             return Err(RequestError::OutOfMemory);
         }
-        let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
+        let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { OrdSet::new() };
         budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(group, *database))?;
         if cx.shared.memory.must_check_capacity(cx.env) {
             let (gap, computed) = (self.unmetered_gap_bytes(cx, op), computed_bytes(self.machine, op));
@@ -128,7 +127,7 @@ impl Admission<'_> {
             _ => vec![flush.database],
         });
         let counters =
-            BTreeSet::from_iter(databases).into_iter().map(|it| store.count_foreign_counters(it, keyspace));
+            OrdSet::from_iter(databases).into_iter().map(|it| store.count_foreign_counters(it, keyspace));
         match counters.sum::<usize>() * BASELINE_GROWTH_BYTES > least.growth_bytes {
             true => Err(RequestError::Other(Bytes::from_static(NO_ROOM_FOR_FLUSH))),
             false => Ok(()),
@@ -247,7 +246,7 @@ pub(crate) fn growth_of(op: &Op<'_>) -> Option<u64> {
 }
 
 /// The databases to which an operation may add data.
-pub(crate) fn growing_databases(op: &Op<'_>) -> BTreeSet<DatabaseId> {
+pub(crate) fn growing_databases(op: &Op<'_>) -> OrdSet<DatabaseId> {
     let commands = op.commands().iter().filter(|command| command.spec.flags.has(Flags::DENYOOM));
     let effects = if let Op::Transaction(transaction) = op { transaction.write_set } else { None };
     let mutations = effects.iter().filter(|effects| effects.grows).flat_map(|effects| effects.mutations());

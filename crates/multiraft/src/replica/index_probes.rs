@@ -4,12 +4,11 @@
 
 use super::membership::CAUGHT_UP_ENTRIES;
 use super::transfer::Succession;
-use base::{Duration, GroupId, Index, NodeId, ReplicaId, Time};
+use base::{Duration, GroupId, Index, NodeId, OrdMap, OrdSet, ReplicaId, Time};
 use env::Env;
 use env::wire::PeerMessage;
 use env::wire::indexes::{BuiltIndexes, IndexProbe};
 use shard::StateMachine;
-use std::collections::{BTreeMap, BTreeSet};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -18,14 +17,14 @@ const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The recent probes of a leader.
 #[derive(Debug, Default)]
-pub(crate) struct IndexProbes(BTreeMap<NodeId, Probe>);
+pub(crate) struct IndexProbes(OrdMap<NodeId, Probe>);
 
 #[derive(Debug)]
 struct Probe {
     sent_at: Time,
     /// When the probe was last answered, or else first sent.
     since: Time,
-    built: Option<BTreeSet<u64>>,
+    built: Option<OrdSet<u64>>,
 }
 
 pub(super) fn probes_indexes(env: &Env) -> bool {

@@ -9,14 +9,14 @@ use super::large_reads::{ReadSize, whole_size};
 use crate::shared::Context;
 use crate::values::reads::ReadPart;
 use base::meter::Allowance;
-use base::{GroupId, NodeId, UnixMillis};
+use base::{GroupId, NodeId, OrdMap, UnixMillis};
 use bytes::Bytes;
 use env::Env;
 use shard::StateMachine;
 use shard::lock_set::{self, BATCH_REPLIES_BYTES_MAX, BATCH_TOO_LARGE, CommitCondition};
 use shard::op::Op;
 use shard::state_machine::ReadInput;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use twophase::{Progress, ReadId, Rejection, ReplyBody};
 
 /// The reply budgets that may wait for one link. A gateway that knows the sizes keeps about one budget in
@@ -31,9 +31,9 @@ const SERVED_READS_MAX: usize = 64;
 pub(crate) struct ServedReads {
     /// The last reads with large results, and the size of each shard's result. The other parts of these reads
     /// pass too, or a read that fills the link by itself would never succeed.
-    recent: VecDeque<(ReadId, BTreeMap<GroupId, u64>)>,
+    recent: VecDeque<(ReadId, OrdMap<GroupId, u64>)>,
     /// For each gateway, the size of the large results that haven't reached its link yet.
-    unsent_bytes: BTreeMap<NodeId, u64>,
+    unsent_bytes: OrdMap<NodeId, u64>,
 }
 
 impl ServedReads {
@@ -50,16 +50,16 @@ impl ServedReads {
 
     /// Records that a read is being served, so that its other parts may pass. Returns the sizes of that
     /// read's results so far.
-    pub(crate) fn remember(&mut self, read: ReadId) -> &mut BTreeMap<GroupId, u64> {
+    pub(crate) fn remember(&mut self, read: ReadId) -> &mut OrdMap<GroupId, u64> {
         let at = self.recent.iter().position(|(known, _)| *known == read).unwrap_or_else(|| {
             self.recent.truncate(SERVED_READS_MAX - 1);
-            self.recent.push_front((read, BTreeMap::new()));
+            self.recent.push_front((read, OrdMap::new()));
             0
         });
         &mut self.recent[at].1
     }
 
-    fn results_of(&self, read: ReadId) -> Option<&BTreeMap<GroupId, u64>> {
+    fn results_of(&self, read: ReadId) -> Option<&OrdMap<GroupId, u64>> {
         self.recent.iter().find(|(known, _)| *known == read).map(|(_, sizes)| sizes)
     }
 

@@ -10,7 +10,8 @@ use crate::memory::grants::Metering;
 use crate::observers::slow_ops::record_slow_batch;
 use crate::shared::Context;
 use base::{
-    DatabaseId, Duration, Entry, GroupId, Index, MappingEpoch, NodeId, Payload, Term, Time, UnixMillis,
+    DatabaseId, Duration, Entry, GroupId, Index, MappingEpoch, NodeId, OrdMap, OrdSet, Payload, Term, Time,
+    UnixMillis,
 };
 use bytes::Bytes;
 use catalog::state::databases::is_available;
@@ -22,7 +23,7 @@ use shard::StateMachine;
 use shard::lock_set::DatabaseKey;
 use shard::op::{BatchReader, BatchWriter, Op, RequestId};
 use shard::spending::Grant;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 #[cfg(test)]
 mod tests;
@@ -43,7 +44,7 @@ pub(crate) struct Proposals {
     open: Batch,
     inflight: VecDeque<Inflight>,
     /// Keys whose removal is pending, so that no key is chosen twice.
-    removing: BTreeMap<DatabaseId, BTreeSet<Bytes>>,
+    removing: OrdMap<DatabaseId, OrdSet<Bytes>>,
     /// The last proposed entry that must be fsynced.
     sync_through: Index,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
@@ -107,7 +108,7 @@ pub(crate) struct PendingMemory {
     /// The bytes of stored values that the operations' write sets send to the peers again.
     pub(super) resent: u64,
     /// The parts of `growth` and `freed` in each database that has a limit.
-    pub(crate) of_databases: BTreeMap<DatabaseId, (u64, u64)>,
+    pub(crate) of_databases: OrdMap<DatabaseId, (u64, u64)>,
 }
 
 impl Proposals {
@@ -117,7 +118,7 @@ impl Proposals {
             writer: BatchWriter::default(),
             open: Batch::default(),
             inflight: VecDeque::new(),
-            removing: BTreeMap::new(),
+            removing: OrdMap::new(),
             sync_through: Index::ZERO,
             fence: MappingEpoch::FIRST,
             pending_reader: Waiter::None,

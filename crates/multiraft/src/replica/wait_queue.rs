@@ -13,13 +13,12 @@
 //!
 //! No operation here costs time for a waiter that stays asleep, except for the readers of a changed key.
 
-use base::{DatabaseId, Duration, NodeId, SessionId, Time};
+use base::{DatabaseId, Duration, NodeId, OrdMap, SessionId, Time};
 use command::blocking::WaitCondition;
 use key_waiters::{Consumers, KeyTable};
 use leases::Leases;
 use shard::lock_set::DatabaseKey;
 use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken};
-use std::collections::BTreeMap;
 use swaps::SwapPause;
 
 mod key_waiters;
@@ -39,10 +38,10 @@ const ORDERED_ELEMENTS_MAX: u64 = 16;
 /// The blocked commands of one group.
 #[derive(Debug, Default)]
 pub(crate) struct WaitQueue {
-    waiters: BTreeMap<WaitToken, Registration>,
+    waiters: OrdMap<WaitToken, Registration>,
     keys: KeyTable,
     /// The consumers that are woken or served, with the time of their last wake-up.
-    awake: BTreeMap<WaitToken, Time>,
+    awake: OrdMap<WaitToken, Time>,
     leases: Leases,
     swap_pause: SwapPause,
     /// Counts the changes of awaited keys, to order them with the wake-ups.

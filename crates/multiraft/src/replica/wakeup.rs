@@ -8,7 +8,7 @@ use super::wait_queue::WaitQueue;
 use crate::groups::{MultiRaft, Replicas};
 use crate::shared::{Context, Shared};
 use base::database::{Database, Kind};
-use base::{DatabaseId, GroupId, NodeId, SessionId};
+use base::{DatabaseId, GroupId, NodeId, OrdSet, SessionId};
 use bytes::Bytes;
 use command::blocking::WaitCondition;
 use command::spec::Group;
@@ -21,7 +21,6 @@ use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{BatchReader, Invocation, Op, WriteSet, decode_op};
 use shard::state_machine::ApplyResult;
 use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, available, awaited_keys, wait_conditions};
-use std::collections::BTreeSet;
 
 /// A new consumer may go before woken consumers if the key has this many elements beyond all that the woken
 /// consumers and the operations in flight may take. Otherwise workers that once had to wait would queue
@@ -81,7 +80,7 @@ impl Wakeups<'_> {
 
     /// Removes blocked commands, and wakes the next consumers for the elements that they had claimed.
     fn release(&mut self, cx: &mut Context, tokens: impl IntoIterator<Item = WaitToken>) {
-        let mut keys = BTreeSet::new();
+        let mut keys = OrdSet::new();
         for token in tokens {
             if base::bug!(self.machine.bugs().claims_leak) {
                 self.wait_queue.leak_claim(token);
@@ -181,7 +180,7 @@ impl Wakeups<'_> {
         results: &[Executed],
         (keys, mut databases): (Vec<DatabaseKey>, Vec<DatabaseId>),
     ) {
-        let mut changed: BTreeSet<DatabaseKey> = keys.into_iter().collect();
+        let mut changed: OrdSet<DatabaseKey> = keys.into_iter().collect();
         let mut attempts = Vec::new();
         let Ok(mut reader) = BatchReader::new(batch) else { return };
         for result in results {
@@ -198,7 +197,7 @@ impl Wakeups<'_> {
             }
         }
         // Nobody is woken before all claims are settled, and every waiter is back at its position.
-        let mut keys = BTreeSet::new();
+        let mut keys = OrdSet::new();
         for (token, served) in attempts {
             keys.extend(self.wait_queue.finish_attempt(token, served, cx.env.now()));
         }

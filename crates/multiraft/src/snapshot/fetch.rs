@@ -4,12 +4,11 @@
 //! `ChunkFetcher` only requests and verifies. The caller stores the chunks, and limits how many are in
 //! flight.
 
-use base::{Duration, GroupId, Membership, NodeId, Time};
+use base::{Duration, GroupId, Membership, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::Env;
 use env::api::Level;
 use env::wire::{ChunkId, PeerMessage};
-use std::collections::{BTreeMap, BTreeSet};
 use storage::{ChunkInfo, SnapshotId};
 
 /// The maximum number of chunks that are requested, or received and not yet written.
@@ -45,8 +44,8 @@ pub(super) struct ChunkFetcher {
     /// The index in `sources` to try first: the node that supplied the last chunk.
     preferred: usize,
     /// Chunks not yet requested.
-    wanted: BTreeSet<u32>,
-    in_flight: BTreeMap<u32, PendingChunk>,
+    wanted: OrdSet<u32>,
+    in_flight: OrdMap<u32, PendingChunk>,
     /// When the last chunk arrived.
     progress_at: Time,
 }
@@ -63,7 +62,7 @@ struct PendingChunk {
     /// The timeout of the current request.
     timeout: Duration,
     /// The nodes that have said they don't have the chunk, in this pass over the sources.
-    denied: BTreeSet<NodeId>,
+    denied: OrdSet<NodeId>,
 }
 
 impl ChunkFetcher {
@@ -75,8 +74,8 @@ impl ChunkFetcher {
             sender,
             sources: sender.into_iter().filter(|node| *node != env.me()).collect(),
             preferred: 0,
-            wanted: BTreeSet::new(),
-            in_flight: BTreeMap::new(),
+            wanted: OrdSet::new(),
+            in_flight: OrdMap::new(),
             progress_at: env.now(),
         }
     }
@@ -111,7 +110,7 @@ impl ChunkFetcher {
     pub(super) fn send_requests(&mut self, env: &mut Env, limit: usize) {
         while self.in_flight.len() < limit {
             let Some(number) = self.wanted.pop_first() else { return };
-            let (now, denied) = (env.now(), BTreeSet::new());
+            let (now, denied) = (env.now(), OrdSet::new());
             let pending =
                 PendingChunk { since: now, source: None, sent_at: now, timeout: CHUNK_TIMEOUT, denied };
             self.in_flight.insert(number, pending);

@@ -5,14 +5,13 @@
 use crate::flush::timers::Timers;
 use crate::groups::{MultiRaft, Replicas};
 use base::codec::{DecodeError, Decoder, Encoder};
-use base::{Duration, GroupId, NodeId, ReplicaId};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, ReplicaId};
 use bytes::Bytes;
 use catalog::member::PeerAddress;
 use catalog::state::Timing;
 use catalog::view::CatalogView;
 use env::Env;
 use env::api::Level;
-use std::collections::{BTreeMap, BTreeSet};
 use storage::{Identity, Op as DiskOp};
 
 /// The minimum number of heartbeats per election timeout.
@@ -27,14 +26,14 @@ const ELECTION_TIMEOUT: u32 = u32::MAX - 1;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LocalMetadata {
     /// The newest generation of every group that has had a replica here, including destroyed replicas.
-    generations: BTreeMap<GroupId, u32>,
+    generations: OrdMap<GroupId, u32>,
     /// The cluster's lease timing, once it is known.
     timing: Option<Timing>,
     /// The other members. A node that has lost its catalog, or never had one, needs a peer to get the catalog
     /// from.
     peers: Vec<PeerAddress>,
     /// The groups whose replica a leader has contradicted.
-    quarantined: BTreeSet<GroupId>,
+    quarantined: OrdSet<GroupId>,
     /// The first incarnation since which this node has published no message.
     silent_since: Option<u64>,
     /// The election timeout, if it has changed since the cluster was created.
@@ -47,9 +46,9 @@ pub struct StoredIdentity {
     /// The cluster's id.
     cluster: u128,
     /// The newest generation of each group that has had a replica here.
-    generations: BTreeMap<GroupId, u32>,
+    generations: OrdMap<GroupId, u32>,
     /// The groups whose replica a leader has contradicted.
-    quarantined: BTreeSet<GroupId>,
+    quarantined: OrdSet<GroupId>,
     /// The lease timing that the cluster was created with, once it is known.
     pub(crate) timing: Option<Timing>,
     pub(crate) election_timeout: crate::election_timeout::ElectionTimeout,
@@ -61,7 +60,7 @@ impl StoredIdentity {
         Self { cluster, ..Self::default() }
     }
 
-    pub(crate) fn generations(&self) -> &BTreeMap<GroupId, u32> {
+    pub(crate) fn generations(&self) -> &OrdMap<GroupId, u32> {
         &self.generations
     }
 
@@ -76,7 +75,7 @@ impl StoredIdentity {
         self.generations.get(&group).is_none_or(|last| id.generation > *last)
     }
 
-    pub(crate) fn quarantined(&self) -> &BTreeSet<GroupId> {
+    pub(crate) fn quarantined(&self) -> &OrdSet<GroupId> {
         &self.quarantined
     }
 
@@ -281,11 +280,11 @@ mod tests {
     /// The format is specified in `docs/formats/log.md`.
     #[test]
     fn local_metadata_encoding_is_stable() {
-        let generations = BTreeMap::from([(GroupId(2), 3)]);
+        let generations = OrdMap::from([(GroupId(2), 3)]);
         let timing = Timing { election_timeout: Duration::from_millis(300), clock_drift_permille: 50 };
         let peers = vec![PeerAddress { node: NodeId(7), address: "b:1".into() }];
         let all = LocalMetadata { generations, timing: Some(timing), peers, ..LocalMetadata::default() };
-        let fresh = LocalMetadata { timing: None, generations: BTreeMap::new(), ..all.clone() };
+        let fresh = LocalMetadata { timing: None, generations: OrdMap::new(), ..all.clone() };
         let quarantined = LocalMetadata { quarantined: [GroupId(5)].into(), ..LocalMetadata::default() };
         for (metadata, golden) in [
             (

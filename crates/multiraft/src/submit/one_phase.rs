@@ -8,14 +8,13 @@
 
 use crate::groups::MultiRaft;
 use crate::replica::validation::IsRead;
-use base::GroupId;
+use base::{GroupId, OrdMap};
 use env::request::Waiter;
 use env::{Env, Io};
 use shard::op::{Op, Transaction, WriteSet, decode_op, encode_op};
-use std::collections::BTreeMap;
 
 /// Each shard's part: an encoded, unconditional transaction.
-pub type Parts = BTreeMap<GroupId, Vec<u8>>;
+pub type Parts = OrdMap<GroupId, Vec<u8>>;
 
 /// Whether a part's write set can be logged without the rest of the part.
 fn is_plain(part: &Transaction<'_>) -> bool {
@@ -42,7 +41,7 @@ impl MultiRaft {
     pub fn validate_for_one_phase(
         &mut self,
         io: &mut Io,
-        parts: &BTreeMap<GroupId, Transaction<'_>>,
+        parts: &OrdMap<GroupId, Transaction<'_>>,
         is_read: IsRead<'_>,
     ) -> Option<Parts> {
         let are_current = |this: &mut Self, env: &Env| {

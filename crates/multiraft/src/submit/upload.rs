@@ -13,7 +13,7 @@ use crate::groups::{MultiRaft, Replicas};
 use crate::peers::leaders::Leaders;
 use crate::replica::growth_of;
 use crate::shared::Context;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdMap, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 use env::request::{Outcome, Waiter};
@@ -25,7 +25,6 @@ use shard::lock_set;
 use shard::op::upload::{OpSize, UploadId, UploadOp, encode_part_header};
 use shard::op::{Op, encode_op};
 use shard::state_machine::uploads::UPLOAD_LOST;
-use std::collections::BTreeMap;
 use twophase::Part;
 
 mod sender;
@@ -55,8 +54,8 @@ const EXECUTION_TIME_MAX: Duration = Duration::from_secs(4);
 /// The large writes of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Uploads {
-    transfers: BTreeMap<u64, Transfer>,
-    flows: BTreeMap<GroupId, Flow>,
+    transfers: OrdMap<u64, Transfer>,
+    flows: OrdMap<GroupId, Flow>,
     /// The uploads to drop from their shards.
     discards: Vec<(GroupId, UploadId)>,
     /// The last number given out. Transfers and uploads share one sequence of numbers.
@@ -300,7 +299,7 @@ impl MultiRaft {
         &mut self,
         io: &mut Io,
         waiter: Waiter,
-        parts: &mut BTreeMap<GroupId, Part>,
+        parts: &mut OrdMap<GroupId, Part>,
         bytes_max: usize,
         holds_locks: bool,
     ) -> Option<UploadedParts> {

@@ -9,9 +9,8 @@ use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::service::Service;
 use crate::shared::Shared;
-use base::{Duration, GroupId, Index, NodeId, ReplicaId, Term, Time};
+use base::{Duration, GroupId, Index, NodeId, OrdMap, ReplicaId, Term, Time};
 use env::Env;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How long a group stays awake. This outlasts the timeouts after which a silent leader counts as lost.
@@ -20,7 +19,7 @@ const AWAKE_TIME: Duration = Duration::from_secs(1);
 /// The groups that ticks look at.
 #[derive(Debug, Default)]
 pub(crate) struct Agenda {
-    awake_until: BTreeMap<GroupId, Time>,
+    awake_until: OrdMap<GroupId, Time>,
     /// The next idle group to be looked at in turn.
     next_idle: usize,
     /// The groups of the current tick, in order.

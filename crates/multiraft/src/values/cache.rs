@@ -6,14 +6,13 @@
 use super::entries::Wait;
 use super::{ColdValues, OpenedFile, Purpose, Values, open_file};
 use crate::per_group::Totals;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdSet, Time};
 use env::api::Level;
 use env::value_cache::ValueCache;
 use env::wal::DiskRead;
 use env::{Env, Io};
 use keyspace::cold::{ROUNDS_SURVIVED_MAX, Spill, ValueSizes};
 use shard::state_machine::cold::task::ValueTask;
-use std::collections::BTreeSet;
 
 /// A search for victims frees up to this much more than it must, so that spills are large.
 const HEADROOM_BYTES_MAX: u64 = 256 << 10;
@@ -25,17 +24,17 @@ pub(super) struct Cache {
     kept: Totals,
 
     /// The groups whose sizes may have changed since they were counted.
-    touched: BTreeSet<GroupId>,
+    touched: OrdSet<GroupId>,
     /// The group in which the search for victims continues.
     hand: usize,
     /// The groups for which a spill file is being created.
-    opening: BTreeSet<GroupId>,
+    opening: OrdSet<GroupId>,
     /// The groups that wait for spills.
-    waiting: BTreeSet<GroupId>,
+    waiting: OrdSet<GroupId>,
     /// The size of the replicas' own loads in flight. `awaiting_loads` are the groups that wait for such a
     /// load to end.
     loading_bytes: u64,
-    awaiting_loads: BTreeSet<GroupId>,
+    awaiting_loads: OrdSet<GroupId>,
 }
 
 /// The victims that are still in memory, because they wait for their spill.
@@ -78,7 +77,7 @@ impl Values {
 
     pub(super) fn end_load(&mut self, bytes: u64) {
         self.cache.loading_bytes -= bytes;
-        self.cache.waiting.append(&mut self.cache.awaiting_loads);
+        self.cache.waiting.extend(std::mem::take(&mut self.cache.awaiting_loads));
     }
 }
 

@@ -8,7 +8,7 @@ use super::Purpose;
 use super::repair::{Damage, RETRY};
 use crate::replica::Replica;
 use crate::shared::Context;
-use base::{Duration, Entry, GroupId, Index, Time};
+use base::{Duration, Entry, GroupId, Index, OrdMap, Time};
 use env::Env;
 use env::api::Level;
 use keyspace::Keyspace;
@@ -16,7 +16,7 @@ use keyspace::cold::{ColdValue, Load};
 use raft::Raft;
 use shard::StateMachine;
 use shard::state_machine::cold::task::ValueTask;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// An entry's values are divided among this many tasks, which read in parallel.
 const TASKS_PER_ENTRY: usize = 8;
@@ -32,7 +32,7 @@ pub(crate) struct ReplicaValues {
     /// What the next entry waits for.
     pub(super) wait: Option<Wait>,
     /// The replica's loads in flight, by task id, each with its entry. `None` is a load for another purpose.
-    loads: BTreeMap<u64, Option<Index>>,
+    loads: OrdMap<u64, Option<Index>>,
     /// The last entry whose loads were begun ahead of its turn.
     prefetched: Index,
     /// After a failed load, the next load for an index waits until this time.

@@ -5,12 +5,11 @@ use crate::groups::MultiRaft;
 use crate::replica::admission::Admission;
 use crate::replica::is_shard;
 use crate::shared::Context;
-use base::DatabaseId;
+use base::{DatabaseId, OrdSet};
 use env::Env;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::effects::effects_on_values;
-use std::collections::BTreeSet;
 
 impl Admission<'_> {
     /// Rejects a write that would fix values in memory on a node whose memory is full.
@@ -51,7 +50,7 @@ impl MultiRaft {
         let mut here = 0;
         // The other indexes may not have loaded their values yet.
         for of in
-            BTreeSet::from_iter(self.indexing.parsed_definitions().map(|it| it.database).chain([database]))
+            OrdSet::from_iter(self.indexing.parsed_definitions().map(|it| it.database).chain([database]))
         {
             let covers = |key: &[u8]| of == database && covers(key) || self.indexing.is_indexed(of, key);
             let shards = self.replicas.iter().filter(|it| self.has_value_caches() && it.is_shard());

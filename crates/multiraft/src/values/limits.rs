@@ -7,7 +7,7 @@ use crate::memory::{Memory, MemoryView};
 use crate::replica::admission::Admission;
 use crate::replica::is_shard;
 use crate::snapshot::spilled_bytes;
-use base::{DatabaseId, Duration};
+use base::{DatabaseId, Duration, OrdSet};
 use command::Spec;
 use env::Env;
 use env::api::Level;
@@ -18,7 +18,6 @@ use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::uses_values;
 use shard::workspace::read_set::LoadedValues;
-use std::collections::BTreeSet;
 
 /// An operation is rejected if it needs more than this many bytes of values that may be cold
 /// (`loaded-bytes-max`). Under a memory cap, the limit is at most `1 / LOADS_PER_CAP` of the cap, because the
@@ -230,7 +229,7 @@ impl ColdValues<'_> {
 
 /// The number and size of the values that an operation needs and that may be cold.
 pub(crate) fn needed_values(machine: &StateMachine, op: &Op<'_>, is_prepared: bool) -> (usize, u64) {
-    let (Some(keyspace), mut bytes, mut seen) = (machine.keyspace(), 0, BTreeSet::new()) else {
+    let (Some(keyspace), mut bytes, mut seen) = (machine.keyspace(), 0, OrdSet::new()) else {
         return (0, 0);
     };
     machine.visit_needed_keys(op, is_prepared, &mut |database, key| {

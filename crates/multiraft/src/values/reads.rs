@@ -8,7 +8,7 @@ use crate::groups::MultiRaft;
 use crate::replica::large_parts::input_of_part;
 use crate::replica::long_operations::{announce_long_read, end_long_read};
 use crate::shared::Context;
-use base::{Duration, GroupId, NodeId, Time, UnixMillis};
+use base::{Duration, GroupId, NodeId, OrdSet, Time, UnixMillis};
 use bytes::Bytes;
 use env::request::{Outcome, ReplyTicket, Waiter};
 use env::trace::TraceKey;
@@ -20,7 +20,6 @@ use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::cold::read::{ColdRead, ReadContext, ReadResult};
-use std::collections::BTreeSet;
 use twophase::{Progress, ReadId, Rejection, Reply, ReplyBody, Requester};
 
 /// The approximate memory of a read, without its values.
@@ -45,7 +44,7 @@ pub(super) struct Reads {
     /// then.
     advanced_at: Time,
     /// The optimistic transactions for which another node has begun a cold read.
-    cold_fetches: BTreeSet<u64>,
+    cold_fetches: OrdSet<u64>,
     /// When coordinators were last told that their parts are still loading.
     reported_at: Time,
 }
@@ -144,7 +143,7 @@ impl MultiRaft {
     }
 
     /// The optimistic transactions whose fetches have met cold values at other nodes, since the last call.
-    pub fn take_cold_fetches(&mut self) -> BTreeSet<u64> {
+    pub fn take_cold_fetches(&mut self) -> OrdSet<u64> {
         std::mem::take(&mut self.shared.values.reads.cold_fetches)
     }
 }

@@ -11,7 +11,7 @@ use crate::memory::catch_up::request_snapshot_of;
 use crate::replica::Replica;
 use crate::shared::Context;
 use crate::snapshot::Snapshots;
-use base::{Duration, GroupId, Index, NodeId, Time};
+use base::{Duration, GroupId, Index, NodeId, OrdMap, Time};
 use bytes::Bytes;
 use catalog::view::CatalogView;
 use env::api::{Level, LongWork};
@@ -26,7 +26,6 @@ use shard::errors::RequestError;
 use shard::lock_set::DatabaseKey;
 use shard::op::Op;
 use shard::state_machine::cold::task::ValueTask;
-use std::collections::BTreeMap;
 
 /// How long peers may take to answer. They get this much longer for each MiB that is requested.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,7 +49,7 @@ pub(super) struct Repair {
 #[derive(Debug, Default)]
 pub(super) struct Damage {
     /// The keys with unreadable values, each with the value's checksum and the error.
-    keys: BTreeMap<DatabaseKey, (u64, String)>,
+    keys: OrdMap<DatabaseKey, (u64, String)>,
     retry_at: Time,
     /// Whether a file with an unreadable value is still in use, so that a restart would meet that value.
     has_bad_file: bool,

@@ -5,14 +5,13 @@
 //! neither get nor give up a replica, because a silent node would look empty.
 
 use crate::Node;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use catalog::Catalog;
 use catalog::balance::{self, Measurements, NodeLoad, ShardLoad};
 use catalog::state::placement::Placement;
 use catalog::view::CatalogView;
 use env::wire::PeerMessage;
 use env::wire::load::Load;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The interval between reports, and between decisions.
@@ -31,8 +30,8 @@ const SATURATION_PERMILLE: f64 = 850.0;
 #[derive(Debug, Default)]
 pub(crate) struct Balancer {
     next: Time,
-    reports: BTreeMap<NodeId, Reported>,
-    rates: BTreeMap<GroupId, f64>,
+    reports: OrdMap<NodeId, Reported>,
+    rates: OrdMap<GroupId, f64>,
     /// Since when all nodes together have used less than half the CPU that saturates a single node.
     quiet_since: Option<Time>,
     /// Every node keeps the history, so that the history outlasts a change of the meta group's leader.
@@ -50,13 +49,13 @@ struct Reported {
 /// The recent changes of the catalog.
 #[derive(Debug, Default)]
 struct History {
-    placement: Arc<BTreeMap<GroupId, Placement>>,
+    placement: Arc<OrdMap<GroupId, Placement>>,
     /// When this node first knew each living member.
-    members: BTreeMap<NodeId, Time>,
-    moved_replicas: BTreeMap<(GroupId, NodeId), Time>,
-    moved_leaders: BTreeMap<GroupId, Time>,
+    members: OrdMap<NodeId, Time>,
+    moved_replicas: OrdMap<(GroupId, NodeId), Time>,
+    moved_leaders: OrdMap<GroupId, Time>,
     /// The shards that an operator has taken from the primary.
-    led_elsewhere: BTreeMap<GroupId, NodeId>,
+    led_elsewhere: OrdMap<GroupId, NodeId>,
 }
 
 impl Node {
@@ -194,7 +193,7 @@ impl History {
     fn observe(&mut self, catalog: &Catalog, view: &CatalogView, now: Time, rest: Duration) {
         let placement = &view.placement;
         let is_alive = |node: &NodeId| !catalog.dead_hosts().contains(&catalog.host_of(*node));
-        let members: BTreeSet<NodeId> = catalog.active().map(|(node, _)| node).filter(is_alive).collect();
+        let members: OrdSet<NodeId> = catalog.active().map(|(node, _)| node).filter(is_alive).collect();
         let before = std::mem::replace(&mut self.placement, Arc::clone(placement));
         if self.members.keys().ne(&members) || before.len() != placement.len() {
             self.members =

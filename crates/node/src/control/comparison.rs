@@ -5,7 +5,7 @@
 //! group's leader, the comparison starts again.
 
 use crate::Node;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use catalog::Catalog;
 use catalog::comparison::{BEFORE_KEY_NAMES, Comparison, FINDINGS_MAX};
 use env::Env;
@@ -15,7 +15,6 @@ use env::request::Waiter;
 use env::wire::digests::Digests;
 use keyspace::{DigestPage, KeyCursor, KeyDigest};
 use shard::op::{DigestRequest, Op};
-use std::collections::{BTreeMap, BTreeSet};
 
 const PERIOD_MS: u64 = 24 * 3_600_000;
 /// A daily comparison begins only on a node that has led the meta group for this long.
@@ -52,14 +51,14 @@ struct Run {
     /// The further shards that differ, which the record has no room to describe.
     further: Vec<String>,
     /// Nodes that aren't waited for any more.
-    absent: BTreeSet<NodeId>,
+    absent: OrdSet<NodeId>,
 }
 
 #[derive(Debug)]
 struct AskedPage {
     id: u64,
     deadline: Time,
-    answers: BTreeMap<NodeId, DigestPage>,
+    answers: OrdMap<NodeId, DigestPage>,
 }
 
 impl Node {
@@ -125,7 +124,7 @@ impl Node {
             run.page = Some(AskedPage {
                 id: request.id,
                 deadline: now + ANSWER_TIMEOUTS[run.attempts],
-                answers: BTreeMap::new(),
+                answers: OrdMap::new(),
             });
             self.write(shard, Waiter::None, &Op::Digest(request));
         }
@@ -202,7 +201,7 @@ impl Run {
 fn describe_difference(
     catalog: &Catalog,
     shard: GroupId,
-    answers: &BTreeMap<NodeId, DigestPage>,
+    answers: &OrdMap<NodeId, DigestPage>,
 ) -> Option<String> {
     let mut sides: Vec<(&DigestPage, Vec<String>)> = Vec::new();
     for (node, page) in answers {
@@ -213,7 +212,7 @@ fn describe_difference(
     }
     sides.get(1)?;
     let end = answers.values().filter_map(|page| page.next).min();
-    let mut holders: BTreeMap<&KeyDigest, usize> = BTreeMap::new();
+    let mut holders: OrdMap<&KeyDigest, usize> = OrdMap::new();
     for key in sides.iter().flat_map(|(page, _)| &page.keys).filter(|key| end.is_none_or(|end| key.at < end))
     {
         *holders.entry(key).or_default() += 1;

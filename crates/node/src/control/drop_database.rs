@@ -5,7 +5,7 @@
 //! The remaining work is derived from the catalog alone, so any node may fail at any step.
 
 use crate::Node;
-use base::{DatabaseId, Duration, GroupId, Time};
+use base::{DatabaseId, Duration, GroupId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::databases::{Closing, Holder, is_consistent};
@@ -13,7 +13,6 @@ use env::request::Waiter;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::fences::FenceAction;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A fence that has had no result for this long is proposed again.
 const FENCE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,7 +23,7 @@ pub(crate) struct DatabaseDrops {
     /// Whether a database may have been dropped since the last cleanup.
     needs_cleanup: bool,
     /// When a fence was last proposed, by group and drop number.
-    proposed: BTreeMap<(GroupId, u64), Time>,
+    proposed: OrdMap<(GroupId, u64), Time>,
 }
 
 impl DatabaseDrops {
@@ -88,7 +87,7 @@ impl Node {
         let Some(catalog) = self.raft.catalog().filter(|_| replica.is_serving()) else { return };
         let stored = replica.machine().keyspace().map(keyspace::Keyspace::database_ids).unwrap_or_default();
         let known = replica.machine().fences().closed().chain(stored).filter(|id| !is_consistent(*id));
-        let dropped: BTreeSet<DatabaseId> = known.filter(|id| catalog.is_dropped(*id)).collect();
+        let dropped: OrdSet<DatabaseId> = known.filter(|id| catalog.is_dropped(*id)).collect();
         self.drops.needs_cleanup = false;
         for database in dropped {
             self.write(local, Waiter::None, &Op::Drop(database));

@@ -5,11 +5,10 @@
 //! copying. The host stays a member, because its local databases are nowhere else.
 
 use crate::Node;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdMap, OrdSet, Time};
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use env::api::Level;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between the leader's decisions.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -23,7 +22,7 @@ pub(crate) struct Rebuilds {
     /// When this node was itself last cut off. The silence of other nodes counts from this time.
     cut_off_at: Time,
     /// The dead hosts whose lack of a spare has been logged.
-    stranded: BTreeSet<NodeId>,
+    stranded: OrdSet<NodeId>,
 }
 
 impl Node {
@@ -83,14 +82,14 @@ impl Node {
 
     /// Returns at most one rebuild command for each group, and the dead hosts with a replica that fits
     /// nowhere.
-    fn plan_rebuilds(&self, catalog: &Catalog) -> (Vec<CatalogCommand>, BTreeSet<NodeId>) {
-        let (mut commands, mut stranded) = (Vec::new(), BTreeSet::new());
+    fn plan_rebuilds(&self, catalog: &Catalog) -> (Vec<CatalogCommand>, OrdSet<NodeId>) {
+        let (mut commands, mut stranded) = (Vec::new(), OrdSet::new());
         if !catalog.active().any(|(node, _)| self.is_dead(node)) {
             return (commands, stranded);
         }
         let mut forecast = self.raft.memory_view().forecast(&self.env, catalog);
         let mut counts =
-            BTreeMap::from_iter(catalog.active().map(|(it, _)| (it, catalog.replicas_on(it).count())));
+            OrdMap::from_iter(catalog.active().map(|(it, _)| (it, catalog.replicas_on(it).count())));
         for (&group, placement) in catalog.placement() {
             // A group without a leader has nobody to copy from.
             let Some(bytes) = self.raft.leader_of(&self.env, group).and(forecast.size_of(group)) else {

@@ -6,13 +6,12 @@
 //! and the catalog's change ends the holds.
 
 use crate::node::Node;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, OrdSet, Time};
 use catalog::command::CatalogCommand;
 use catalog::state::splits::OpenSplit;
 use env::Io;
 use env::wire::PeerMessage;
 use env::wire::split::{SplitMessage, SplitStep};
-use std::collections::BTreeSet;
 
 /// The time that the first attempt may take. The time doubles with every failure.
 const ATTEMPT_TIME: Duration = Duration::from_millis(100);
@@ -55,7 +54,7 @@ struct Attempt {
     since: Time,
     until: Time,
     /// The gateways that haven't drained.
-    awaited: BTreeSet<NodeId>,
+    awaited: OrdSet<NodeId>,
     is_proposed: bool,
 }
 
@@ -194,7 +193,7 @@ impl Node {
         ATTEMPT_TIME * (1 << self.splitter.failures)
     }
 
-    fn gateways(&self) -> BTreeSet<NodeId> {
+    fn gateways(&self) -> OrdSet<NodeId> {
         self.env.peers().keys().copied().chain([self.env.me()]).collect()
     }
 

@@ -108,7 +108,7 @@ fn commands_over_all_shards_see_every_key() {
         assert_eq!(world.call(client, &format!("SET key:{key} {key}")), "+OK\r\n");
     }
     assert_eq!(world.call(client, "DBSIZE"), ":200\r\n");
-    let mut keys = std::collections::BTreeSet::new();
+    let mut keys = base::OrdSet::new();
     let mut cursor = "0".to_string();
     loop {
         let reply = world.call(client, &format!("SCAN {cursor} COUNT 7"));

@@ -1,10 +1,9 @@
 //! Guarantees of a multi-node cluster: replication, failover, partitions, membership changes and upgrades.
 
 use crate::common::{Connection, World, config, request};
-use base::{Duration, GroupId, NodeId};
+use base::{Duration, GroupId, NodeId, OrdSet};
 use node::{Config, Input};
 use status::model::GroupStatus;
-use std::collections::BTreeSet;
 
 /// The leader of group `of`, as node 1 sees it.
 fn group_leader(world: &World, of: u32) -> NodeId {
@@ -55,7 +54,7 @@ fn three_nodes_spread_replicas_and_leaders_and_reply_alike() {
         assert_eq!(world.call(*client, "WAIT 2 0"), ":1\r\n");
     }
     world.until("every node leads something", |world| {
-        let leaders: BTreeSet<_> = world.status(2).groups.iter().filter_map(|group| group.leader).collect();
+        let leaders: OrdSet<_> = world.status(2).groups.iter().filter_map(|group| group.leader).collect();
         leaders.len() == 3
     });
     assert_converged(&mut world, &[1, 2, 3]);

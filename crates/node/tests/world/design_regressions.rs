@@ -4,11 +4,10 @@
 
 use crate::common::{World, request};
 use base::codec::Encode;
-use base::{DatabaseId, Duration, GroupId, NodeId, ReplicaId, SessionId};
+use base::{DatabaseId, Duration, GroupId, NodeId, OrdSet, ReplicaId, SessionId};
 use node::Input;
 use node::wire::{ForwardOp, ForwardRequest, PeerMessage};
 use shard::op::{Invocation, Op, encode_op};
-use std::collections::BTreeSet;
 
 /// Finds a node other than 1 that leads a shard, and sets a key of that shard to `v`. Returns both.
 fn remote_key(world: &mut World) -> (u32, String) {
@@ -71,7 +70,7 @@ fn replica_that_lost_its_state_gets_a_new_id() {
     world.crash(3);
     world.restart(3);
     world.heal();
-    let mut seen = BTreeSet::new();
+    let mut seen = OrdSet::new();
     world.until("it has a copy again", |world| {
         seen.extend(replica_of(world, 3, group));
         !seen.is_empty() && world.status(3).ready && world.status(1).ready
@@ -169,7 +168,7 @@ fn scan_misses_no_key_across_leader_changes() {
     for number in 0..300 {
         assert_eq!(world.call(client, &format!("SET k{number} v")), "+OK\r\n");
     }
-    let (mut cursor, mut seen, mut page, mut crashes) = ("0".to_string(), BTreeSet::new(), 0, 0);
+    let (mut cursor, mut seen, mut page, mut crashes) = ("0".to_string(), OrdSet::new(), 0, 0);
     loop {
         let reply = world.call(client, &format!("SCAN {cursor} COUNT 10"));
         let lines: Vec<&str> = reply.split("\r\n").collect();

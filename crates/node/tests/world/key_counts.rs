@@ -1,9 +1,8 @@
 //! Plain clients and cluster clients count every key once.
 
 use crate::common::{World, assert_replies, converse};
-use base::Duration;
+use base::{Duration, OrdSet};
 use resp::Frame;
-use std::collections::BTreeSet;
 
 const NODES: std::ops::RangeInclusive<u32> = 1..=5;
 
@@ -29,7 +28,7 @@ fn node_at(address: &str) -> u32 {
 }
 
 /// The masters by CLUSTER SLOTS and by CLUSTER NODES, as libraries read them.
-fn masters(world: &mut World, asked: u32) -> [BTreeSet<u32>; 2] {
+fn masters(world: &mut World, asked: u32) -> [OrdSet<u32>; 2] {
     let slots = ask(world, asked, "CLUSTER SLOTS");
     let (slots, _) = Frame::parse(slots.as_bytes()).unwrap().unwrap();
     let by_slots = slots.elements().unwrap().iter().map(|range| {
@@ -42,7 +41,7 @@ fn masters(world: &mut World, asked: u32) -> [BTreeSet<u32>; 2] {
 }
 
 /// The number of keys by DBSIZE, KEYS, SCAN and INFO, summed over these nodes.
-fn sums(world: &mut World, nodes: &BTreeSet<u32>) -> [usize; 4] {
+fn sums(world: &mut World, nodes: &OrdSet<u32>) -> [usize; 4] {
     let mut sums = [0; 4];
     for &node in nodes {
         sums[0] += ask(world, node, "DBSIZE")[1..].trim().parse::<usize>().unwrap();

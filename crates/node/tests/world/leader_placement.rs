@@ -2,10 +2,9 @@
 //! otherwise.
 
 use crate::common::{Connection, World, assert_replies, config};
-use base::Duration;
+use base::{Duration, OrdSet};
 use node::api::SystemStats;
 use node::{Config, Input};
-use std::collections::BTreeSet;
 
 fn cluster_with(config: Config) -> (World, Connection) {
     let mut world = World::cluster_with(3, Config { seeds: Default::default(), ..config });
@@ -19,7 +18,7 @@ fn leaders(world: &mut World, node: u32) -> Vec<u32> {
     world.run_for(Duration::from_secs(4));
     let groups = world.status(node).groups;
     let shards = groups.iter().filter(|group| !group.slots.is_empty());
-    shards.map(|group| group.leader.map_or(0, |node| node.0)).collect::<BTreeSet<_>>().into_iter().collect()
+    shards.map(|group| group.leader.map_or(0, |node| node.0)).collect::<OrdSet<_>>().into_iter().collect()
 }
 
 fn elections(world: &World) -> u64 {
@@ -102,7 +101,7 @@ fn saturation_spreads_the_leaders_until_the_load_has_halved() {
             }
             world.run_for(Duration::from_millis(100));
         }
-        world.status(2).groups[1..=4].iter().map(|group| group.leader).collect::<BTreeSet<_>>().len()
+        world.status(2).groups[1..=4].iter().map(|group| group.leader).collect::<OrdSet<_>>().len()
     };
     assert_eq!(under_load([1000, 200, 200], 14), 1);
     assert_eq!(under_load([1000, 200, 200], 12), 3);

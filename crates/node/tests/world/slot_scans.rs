@@ -1,12 +1,11 @@
 //! SCAN with SLOTS, and CLUSTERSCAN.
 
 use crate::common::{Connection, World};
-use base::Duration;
+use base::{Duration, OrdSet};
 use resp::Frame;
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-fn keys(slots: RangeInclusive<u16>) -> BTreeSet<String> {
+fn keys(slots: RangeInclusive<u16>) -> OrdSet<String> {
     let all =
         (0..500).map(|number| format!("k{number}")).chain((0..30).map(|number| format!("{{a}}{number}")));
     all.filter(|key| slots.contains(&base::slot_of(key.as_bytes()).number())).collect()
@@ -18,14 +17,9 @@ fn fill(world: &mut World, client: Connection) {
 }
 
 /// Scans to the end, through each client in turn. Returns the keys and the number of pages.
-fn scan(
-    world: &mut World,
-    clients: &[Connection],
-    command: &str,
-    options: &str,
-) -> (BTreeSet<String>, usize) {
+fn scan(world: &mut World, clients: &[Connection], command: &str, options: &str) -> (OrdSet<String>, usize) {
     let text = |frame: &Frame| String::from_utf8_lossy(frame.as_bytes().expect("it is text")).into_owned();
-    let (mut cursor, mut keys) = ("0".to_string(), BTreeSet::new());
+    let (mut cursor, mut keys) = ("0".to_string(), OrdSet::new());
     for (pages, client) in (1..).zip(clients.iter().cycle()) {
         let reply = world.call(*client, &format!("{command} {cursor} {options}"));
         let Ok(Some((Frame::Array(page), _))) = Frame::parse(reply.as_bytes()) else { panic!("{reply}") };
@@ -51,7 +45,7 @@ fn a_scan_of_some_slots_returns_their_keys_and_visits_no_others() {
     }
     assert_eq!(scan(&mut world, &clients, "CLUSTERSCAN", "TYPE string").0, keys(0..=16383));
     assert_eq!(scan(&mut world, &clients, "CLUSTERSCAN", "SLOT 15495").0, keys(15495..=15495));
-    assert_eq!(scan(&mut world, &clients, "CLUSTERSCAN", "MATCH slot").0, BTreeSet::new());
+    assert_eq!(scan(&mut world, &clients, "CLUSTERSCAN", "MATCH slot").0, OrdSet::new());
 
     world.call(clients[0], "DATABASE CREATE cache MODE local");
     world.run_for(Duration::from_secs(1));

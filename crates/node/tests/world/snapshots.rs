@@ -2,8 +2,7 @@
 //! again, the old and new state are never in memory together, and corrupt chunks are repaired.
 
 use crate::common::{ChunkTap, Connection, World};
-use base::{Duration, GroupId, NodeId, ReplicaId};
-use std::collections::BTreeSet;
+use base::{Duration, GroupId, NodeId, OrdSet, ReplicaId};
 
 /// The only shard.
 const SHARD: GroupId = GroupId(1);
@@ -143,7 +142,7 @@ fn few_chunks_are_in_flight_at_a_time() {
 fn another_replica_serves_when_the_sender_is_silent() {
     let (mut world, _) = node_with_snapshot();
     world.join_ready();
-    world.chunks = Some(ChunkTap { muted: BTreeSet::from([NodeId(1)]), ..ChunkTap::of(SHARD) });
+    world.chunks = Some(ChunkTap { muted: OrdSet::from([NodeId(1)]), ..ChunkTap::of(SHARD) });
     world.join_ready();
     let tap = chunks(&mut world);
     assert_eq!(tap.requested[0].1, NodeId(1), "the sender is asked first");
@@ -159,7 +158,7 @@ fn fetching_replica_serves_the_chunks_it_has() {
     let wants =
         (0..).find(|number| chunks(&mut world).delivered.iter().all(|(_, _, delivered)| delivered != number));
     // Mute the nodes with the complete snapshot, so that the fetch makes no progress.
-    *chunks(&mut world) = ChunkTap { muted: BTreeSet::from([NodeId(1), NodeId(2)]), ..ChunkTap::of(SHARD) };
+    *chunks(&mut world) = ChunkTap { muted: OrdSet::from([NodeId(1), NodeId(2)]), ..ChunkTap::of(SHARD) };
     for number in [has, wants.expect("a number")] {
         let frame = snapshot_request(&mut world, number);
         world.inject(3, node::Input::Peer { from: NodeId(2), bytes: frame });
@@ -384,7 +383,7 @@ fn old_state_is_dropped_before_the_new_one_is_loaded() {
 
 #[test]
 fn power_loss_at_any_point_of_a_transfer_is_safe() {
-    let (mut reached, mut sealed) = (BTreeSet::new(), false);
+    let (mut reached, mut sealed) = (OrdSet::new(), false);
     for budget in (1..50).step_by(4) {
         let (mut world, total) = transfer_stalled_after(20);
         chunks(&mut world).limit = None;

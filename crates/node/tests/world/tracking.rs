@@ -2,9 +2,9 @@
 //! reader and writer use, and across failovers and partitions.
 
 use crate::common::{Connection, World, assert_replies, config, receive, request};
-use base::{Duration, Rng};
+use base::{Duration, OrdMap, Rng};
 use node::Config;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 fn invalidates(keys: &[&str]) -> String {
     let keys: String = keys.iter().map(|key| format!("${}\r\n{key}\r\n", key.len())).collect();
@@ -268,7 +268,7 @@ struct Cache {
     client: Connection,
     node: u32,
     pending: VecDeque<String>,
-    cached: BTreeMap<String, String>,
+    cached: OrdMap<String, String>,
     bytes: String,
     /// The number of invalidation messages received.
     invalidations: usize,
@@ -349,7 +349,7 @@ fn run_caches(seed: u64, options: &str) -> (usize, usize) {
                 client,
                 node,
                 pending: VecDeque::new(),
-                cached: BTreeMap::new(),
+                cached: OrdMap::new(),
                 bytes: String::new(),
                 invalidations: 0,
             }

@@ -2,17 +2,16 @@
 //! outcome is atomic, and no client gets a false reply.
 
 use crate::common::{Connection, World, assert_replies, config, converse, pipeline, receive_line};
-use base::Duration;
+use base::{Duration, OrdSet};
 use node::Config;
 use status::model::GroupStatus;
-use std::collections::BTreeSet;
 
 /// A key, with the leader and voters of its shard.
 #[derive(Clone, Debug)]
 struct Placement {
     key: String,
     leader: u32,
-    voters: BTreeSet<u32>,
+    voters: OrdSet<u32>,
 }
 
 fn owns_slot(group: &GroupStatus, slot: u16) -> bool {
@@ -166,7 +165,7 @@ fn in_doubt_keys_are_rejected_while_a_participant_lacks_a_majority() {
                 .take(2)
                 .collect();
             let coordinator = (1..=5).find(|n| !lost.contains(n) && *n != a.leader && *n != 1)?;
-            let dead: BTreeSet<u32> = lost.iter().copied().chain([coordinator]).collect();
+            let dead: OrdSet<u32> = lost.iter().copied().chain([coordinator]).collect();
             let left = a.voters.iter().filter(|n| !dead.contains(n)).count();
             (!dead.contains(&a.leader) && left >= 2).then(|| (a.clone(), b.clone(), coordinator, lost))
         })

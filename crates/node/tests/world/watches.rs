@@ -89,8 +89,7 @@ fn concurrent_holders_of_a_lock_get_different_fencing_tokens() {
             clients.iter().for_each(|client| world.send(*client, &crate::common::pipeline(commands)));
             world.run_for(base::Duration::from_secs(1));
             let replies: String = clients.iter().map(|client| world.take(*client)).collect();
-            let tokens =
-                std::collections::BTreeSet::from_iter(replies.lines().filter(|it| it.starts_with(':')));
+            let tokens = base::OrdSet::from_iter(replies.lines().filter(|it| it.starts_with(':')));
             assert_eq!(tokens.len(), clients.len().max(2), "{commands} on {nodes} nodes: {replies}");
         }
     }
@@ -105,7 +104,7 @@ fn uploaded_transactions_get_different_fencing_tokens() {
     clients.iter().for_each(|client| world.send(*client, &pipeline(&uploaded)));
     world.run_for(base::Duration::from_secs(1));
     let replies = clients.map(|client| receive_line(&mut world, client));
-    assert_eq!(std::collections::BTreeSet::from(replies.clone()).len(), 4, "{replies:?}");
+    assert_eq!(base::OrdSet::from(replies.clone()).len(), 4, "{replies:?}");
 }
 
 #[test]

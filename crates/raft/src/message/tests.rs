@@ -38,7 +38,7 @@ fn entry() -> impl Strategy<Value = Entry> {
 }
 
 fn membership() -> impl Strategy<Value = Membership> {
-    let set = || prop::collection::btree_set(replica(), 0..4);
+    let set = || prop::collection::vec(replica(), 0..4).prop_map(base::OrdSet::from_iter);
     (set(), set(), set(), set(), any::<bool>()).prop_map(
         |(voters, outgoing, learners, learners_next, auto_leave)| Membership {
             voters,

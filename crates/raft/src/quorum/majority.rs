@@ -1,9 +1,8 @@
 //! Simple majority quorums.
 
 use super::VoteResult;
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use base::ReplicaId;
+use base::{OrdSet, ReplicaId};
 
 /// Groups up to this size are counted without an allocation.
 const SMALL: usize = 8;
@@ -11,7 +10,7 @@ const SMALL: usize = 8;
 /// The highest value reached by a majority of `voters`. `reached` gives each voter's value, and a missing one
 /// counts as `T::default()`. Returns `None`, meaning no limit, if there are no voters.
 pub fn quorum_value<T: Ord + Copy + Default>(
-    voters: &BTreeSet<ReplicaId>,
+    voters: &OrdSet<ReplicaId>,
     reached: impl Fn(ReplicaId) -> Option<T>,
 ) -> Option<T> {
     let count = voters.len();
@@ -38,7 +37,7 @@ fn lower_median<T: Ord + Copy>(values: &mut [T]) -> T {
 
 /// The state of the election among `voters`. An empty set counts as won, so that the empty half of a joint
 /// configuration has no effect.
-pub fn vote_result(voters: &BTreeSet<ReplicaId>, vote: impl Fn(ReplicaId) -> Option<bool>) -> VoteResult {
+pub fn vote_result(voters: &OrdSet<ReplicaId>, vote: impl Fn(ReplicaId) -> Option<bool>) -> VoteResult {
     let needed = voters.len() / 2 + 1;
     let (mut yes, mut open) = (0, 0);
     for id in voters {

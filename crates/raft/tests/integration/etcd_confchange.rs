@@ -2,10 +2,9 @@
 
 use crate::etcd::{self, Case};
 use base::log::ConfigStep;
-use base::{Index, Membership, Time};
+use base::{Index, Membership, OrdMap, Time};
 use raft::membership::{self, ConfigError};
 use raft::progress::{Window, sync_members};
-use std::collections::BTreeMap;
 
 fn steps(case: &Case) -> Vec<ConfigStep> {
     let words = case.input.iter().flat_map(|line| line.split_whitespace());
@@ -44,7 +43,7 @@ fn config_changes_match_etcd() {
     assert_eq!(tables.len(), 9);
     for (name, cases) in tables {
         let mut members = Membership::default();
-        let mut progress = BTreeMap::new();
+        let mut progress = OrdMap::new();
         let window = Window { messages_max: 10, bytes_max: 1000 };
         for (last, case) in cases.iter().enumerate() {
             let changed = match case.command.as_str() {

@@ -14,10 +14,12 @@
 
 use crate::etcd::{self, Case, id};
 use base::log::{ConfigStep, Transition};
-use base::{ConfigChange, Core, Duration, Entry, HardState, Index, Membership, Outbox, Payload, Term, Time};
+use base::{
+    ConfigChange, Core, Duration, Entry, HardState, Index, Membership, OrdMap, Outbox, Payload, Term, Time,
+};
 use bytes::Bytes;
 use raft::{Body, Config, Effect, Input, Message, ProposeError, Raft, Recovered, Role};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 const TICK: Duration = Duration::from_millis(100);
 const ELECTION_TICKS: u32 = 3;
@@ -468,12 +470,12 @@ fn describe_entry(entry: &Entry) -> String {
 struct Expected {
     hard_state: Option<String>,
     role: Option<(u32, String)>,
-    entries: BTreeMap<u64, String>,
+    entries: OrdMap<u64, String>,
     members: Option<String>,
 }
 
-fn expected(case: &Case) -> BTreeMap<u32, Expected> {
-    let mut all: BTreeMap<u32, Expected> = BTreeMap::new();
+fn expected(case: &Case) -> OrdMap<u32, Expected> {
+    let mut all: OrdMap<u32, Expected> = OrdMap::new();
     // A command about one replica doesn't name it again.
     let mut current = case.args.first().and_then(|word| word.parse().ok()).unwrap_or(0);
     let mut in_entries = false;

@@ -2,9 +2,8 @@
 //! the input, and isn't compared.
 
 use crate::etcd::{self, Case};
-use base::{Index, Membership, ReplicaId};
+use base::{Index, Membership, OrdMap, ReplicaId};
 use raft::quorum::{VoteResult, joint, majority};
-use std::collections::BTreeMap;
 
 fn members(case: &Case) -> Membership {
     let set = |key: &str| {
@@ -16,7 +15,7 @@ fn members(case: &Case) -> Membership {
 
 /// Maps the values of `key` to voters. They are listed in voter order, the first set first, without
 /// duplicates.
-fn per_voter(case: &Case, key: &str) -> BTreeMap<ReplicaId, String> {
+fn per_voter(case: &Case, key: &str) -> OrdMap<ReplicaId, String> {
     let mut order: Vec<u32> = Vec::new();
     for voters in ["cfg", "cfgj"].iter().filter(|key| case.option(key) != Some("zero")) {
         for voter in case.ids(voters) {
@@ -31,7 +30,7 @@ fn per_voter(case: &Case, key: &str) -> BTreeMap<ReplicaId, String> {
 
 fn committed(case: &Case) -> String {
     let members = members(case);
-    let reached: BTreeMap<ReplicaId, Index> = per_voter(case, "idx")
+    let reached: OrdMap<ReplicaId, Index> = per_voter(case, "idx")
         .into_iter()
         .map(|(id, text)| (id, Index(text.parse().expect("an index"))))
         .collect();

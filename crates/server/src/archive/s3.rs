@@ -4,7 +4,7 @@
 use super::credentials::CredentialsFile;
 use super::endpoint::{bucket_url, in_china};
 use backup::inventory::Listed;
-use base::UnixMillis;
+use base::{OrdMap, UnixMillis};
 use catalog::backup::{Location, option};
 use client::tls::pem::PemFile;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as ConfigKey, Checksum};
@@ -12,7 +12,6 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
 use object_store::{Certificate, ClientOptions, Error, RetryConfig};
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -84,7 +83,7 @@ impl Bucket {
 
 /// The `AWS_` variables that are set. Templates leave unused ones empty, and secrets often end with a
 /// newline.
-fn aws_variables(all: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<String, String> {
+fn aws_variables(all: impl Iterator<Item = (OsString, OsString)>) -> OrdMap<String, String> {
     all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_str()?.trim().to_string())))
         .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
         .collect()
@@ -94,7 +93,7 @@ fn aws_variables(all: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<St
 fn configure(
     bucket: &str,
     location: &Location,
-    variables: &BTreeMap<String, String>,
+    variables: &OrdMap<String, String>,
 ) -> Result<AmazonS3Builder, String> {
     let given = |name| location.options.get(name).cloned();
     let nonempty = |name| given(name).filter(|value| !value.is_empty());
@@ -204,7 +203,7 @@ mod tests {
         let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
         let variables =
             aws_variables(pairs.map(|(name, value)| (format!("AWS_{name}").into(), value.into())));
-        let location = Location { url: "s3://b".into(), options: BTreeMap::new() };
+        let location = Location { url: "s3://b".into(), options: OrdMap::new() };
         let builder = configure("b", &location, &variables)?;
         Ok(move |key| builder.get_config_value(&key))
     }

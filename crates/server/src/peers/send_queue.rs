@@ -6,9 +6,10 @@
 
 use crate::frame::{self, Fragment};
 use crate::outgoing::Outgoing;
+use base::OrdMap;
 use bytes::Bytes;
 use node::flow::{Flow, split_by_flow};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::ops::Bound;
 
@@ -40,7 +41,7 @@ pub(super) struct SendQueue {
     /// Frames whose order is final.
     framed: Outgoing,
     /// The flows that aren't empty.
-    flows: BTreeMap<Flow, FlowQueue>,
+    flows: OrdMap<Flow, FlowQueue>,
     /// The bytes in all flows. A message counts until its last fragment is framed.
     flow_bytes: usize,
     last_turn: Option<Flow>,

@@ -9,13 +9,13 @@ use crate::scripting::execute::Place;
 use crate::workspace::needs::Needs;
 use crate::workspace::read_plan::named_keys;
 use crate::workspace::{Halt, OwnedInvocation, Workspace};
+use base::OrdSet;
 use base::database::Kind;
 use bytes::Bytes;
 use catalog::jobs::JobSpec;
 use catalog::state::databases::is_consistent;
 use command::spec::Group;
 use command::{Flags, Spec};
-use std::collections::BTreeSet;
 
 /// Runs each emitted command in the workspace, or defers it to the commit.
 pub(super) fn apply(
@@ -26,7 +26,7 @@ pub(super) fn apply(
     missing: &mut Needs,
 ) -> Result<(), Halt> {
     // All commands on one key must take the same path, or their order would change.
-    let mut local_keys = BTreeSet::new();
+    let mut local_keys = OrdSet::new();
     for command in commands.iter().filter(|command| !can_defer(job, command)) {
         let named = named_keys(&command.invocation(), 0);
         local_keys.extend(named.iter().map(|named| (named.database, named.key)));

@@ -1,11 +1,10 @@
 //! Records the commands that a script calls, for statistics, tracking and `MONITOR`.
 
 use crate::error_counts::{count_error, error_name};
-use base::DatabaseId;
+use base::{DatabaseId, OrdMap, OrdSet};
 use bytes::Bytes;
 use command::{CommandId, Spec};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The limit on the call bytes that MONITOR shows for one script.
 const MONITOR_BYTES_MAX: usize = 16 << 20;
@@ -25,7 +24,7 @@ pub struct CallLog {
     /// The statistics of each command.
     pub counts: SmallVec<(CommandId, Count), 4>,
     /// Counts of the errors that the script received and didn't return, by error code.
-    pub errors: BTreeMap<String, u64>,
+    pub errors: OrdMap<String, u64>,
     /// The last error that the script received. If the script returns this error, the error is counted as the
     /// script's reply instead.
     last_error: Vec<u8>,
@@ -33,9 +32,9 @@ pub struct CallLog {
     pub monitored: Vec<(DatabaseId, &'static Spec, Vec<Bytes>)>,
     monitored_bytes: usize,
     /// The keys read, if the client has tracking enabled.
-    pub read: BTreeSet<Bytes>,
+    pub read: OrdSet<Bytes>,
     /// The keys written, if the client has tracking enabled.
-    pub written: BTreeSet<Bytes>,
+    pub written: OrdSet<Bytes>,
 }
 
 /// The statistics of one command.

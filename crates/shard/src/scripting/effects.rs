@@ -2,13 +2,12 @@
 //! script's writes have committed.
 
 use super::call_log::{CallLog, Count};
-use base::DatabaseId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, OrdSet};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
 use command::{CommandId, Spec};
 use script::host::LogLevel;
-use std::collections::BTreeSet;
 
 /// The side effects of one script.
 #[derive(Debug, Default)]
@@ -22,7 +21,7 @@ pub struct ScriptEffects {
     /// The commands that were called.
     pub calls: CallLog,
     /// The databases that the script has flushed.
-    pub flushed: BTreeSet<DatabaseId>,
+    pub flushed: OrdSet<DatabaseId>,
     /// The writes of `redis.emit`, until the job's page has applied them.
     pub(crate) emitted: Vec<crate::workspace::OwnedInvocation>,
 }

@@ -13,13 +13,13 @@ use crate::op::Invocation;
 use crate::state_machine::push_args;
 use crate::workspace::needs::{Needs, Replicas, Supplies};
 use crate::workspace::{Halt, OwnedInvocation, Workspace};
+use base::OrdMap;
 use base::meter::Allowance;
 use bytes::Bytes;
 use command::id;
 use coroutine::Yielder;
 use script::{Limits, Outcome, StopReason};
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,7 +58,7 @@ pub struct Execution {
     /// The reason why the next step has no result. `None` if all steps have run, or a batch is full.
     pub halt: Option<Halt>,
     /// The missing keys, by the position of the step that first named them.
-    pub step_needs: BTreeMap<usize, Needs>,
+    pub step_needs: OrdMap<usize, Needs>,
 }
 
 impl Execution {

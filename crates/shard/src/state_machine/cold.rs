@@ -11,13 +11,12 @@ use crate::op::upload::UploadOp;
 use crate::op::{BatchReader, FetchKey, Invocation, Op, WriteSet, decode_op};
 use crate::workspace::write_set::Action;
 use base::codec::Decode;
-use base::{DatabaseId, Entry, Payload};
+use base::{DatabaseId, Entry, OrdSet, Payload};
 use bytes::Bytes;
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use keyspace::Keyspace;
 use keyspace::cold::{ColdValue, Load};
-use std::collections::BTreeSet;
 use twophase::{Mode, Operation};
 
 pub mod effects;
@@ -70,7 +69,7 @@ impl StateMachine {
     /// The cold values that an entry needs in the present state, without duplicates. An operation with more
     /// work than `inline_bytes_max` runs on a fork, and then also needs the values that it only overwrites.
     pub fn cold_values_of(&mut self, entry: &Entry, inline_bytes_max: u64) -> Vec<ColdValue> {
-        let (mut values, mut seen) = (Vec::new(), BTreeSet::new());
+        let (mut values, mut seen) = (Vec::new(), OrdSet::new());
         if !self.may_have_cold_values() {
             return values;
         }

@@ -7,10 +7,9 @@ use super::{State, StateMachine};
 use crate::lock_set;
 use crate::op::Op;
 use crate::state_machine::crdt::{CrdtState, remove_expired};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, OrdMap, UnixMillis};
 use catalog::state::databases::is_available;
 use keyspace::Keyspace;
-use std::collections::BTreeMap;
 
 /// The error for any operation on a closing or dropped database.
 pub const DATABASE_GONE: &str = "ERR the selected database is gone or closing; SELECT another";
@@ -46,7 +45,7 @@ impl FenceAction {
 
 /// The fence of every database that ever had one, a few bytes each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fences(BTreeMap<DatabaseId, Fence>);
+pub struct Fences(OrdMap<DatabaseId, Fence>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Fence {

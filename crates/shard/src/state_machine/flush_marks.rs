@@ -8,10 +8,9 @@
 //! id, so a mark can stay for ever, and acting on a mark twice does no harm.
 
 use super::StateMachine;
-use base::{DatabaseId, GroupId, SessionId, Slot};
+use base::{DatabaseId, GroupId, OrdMap, SessionId, Slot};
 use keyspace::UndoLog;
 use routing::SlotMap;
-use std::collections::BTreeMap;
 use twophase::{TxId, TxnStatus, TxnTable};
 
 /// The indexes that a flush drops.
@@ -29,9 +28,9 @@ pub struct FlushMark {
 #[derive(Debug, Default)]
 pub(super) struct FlushMarks {
     /// The latest mark of each database.
-    committed: BTreeMap<DatabaseId, FlushMark>,
+    committed: OrdMap<DatabaseId, FlushMark>,
     /// The marks of prepared transactions.
-    prepared: BTreeMap<TxId, Vec<FlushMark>>,
+    prepared: OrdMap<TxId, Vec<FlushMark>>,
 }
 
 base::codec!(FlushMark { database, last_index, gateway }, FlushMarks { committed, prepared });

@@ -8,11 +8,10 @@
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
-use base::{DatabaseId, JobId};
+use base::{DatabaseId, JobId, OrdMap};
 use bytes::Bytes;
 use catalog::jobs::Counts;
 use keyspace::{Keyspace, UndoLog};
-use std::collections::BTreeMap;
 use twophase::{TxId, TxnStatus, TxnTable};
 
 #[cfg(test)]
@@ -23,7 +22,7 @@ mod tests;
 pub struct ShardJobs {
     /// The revision of the catalog's job table that the fences are from.
     revision: u64,
-    jobs: BTreeMap<JobId, ShardJob>,
+    jobs: OrdMap<JobId, ShardJob>,
 }
 
 /// The progress of one job on a shard.
@@ -213,7 +212,7 @@ impl Encode for ShardJobs {
 
 impl Decode for ShardJobs {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let mut all = Self { revision: from.u64()?, jobs: BTreeMap::new() };
+        let mut all = Self { revision: from.u64()?, jobs: OrdMap::new() };
         for _ in 0..from.u32()? {
             let job = all.jobs.entry(JobId(from.u64()?)).or_default();
             (job.is_open, job.cursor, job.counts) = (from.bool()?, from.option()?, Counts::decode(from)?);

@@ -8,14 +8,13 @@ use crate::errors::RequestError;
 use crate::lock_set::{self, CommitCondition};
 use crate::op::{Op, Receipt, RequestId};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, GroupId, MappingEpoch, NodeId, SessionId, Slot};
-use std::collections::BTreeMap;
+use base::{DatabaseId, GroupId, MappingEpoch, NodeId, OrdMap, SessionId, Slot};
 use twophase::Prepare;
 
 /// The oldest epoch that each swapped database accepts.
 #[derive(Clone, Debug, Default)]
 pub struct MappingFences {
-    epochs: BTreeMap<DatabaseId, MappingEpoch>,
+    epochs: OrdMap<DatabaseId, MappingEpoch>,
     /// The highest epoch in `epochs`.
     newest: MappingEpoch,
     /// The highest epoch of any applied operation. Not part of the replicated state.

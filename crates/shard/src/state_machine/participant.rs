@@ -19,18 +19,17 @@ use crate::op::{BadBatch, Op, Transaction};
 use crate::spending::Spending;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
-use base::{DatabaseId, NodeId, Revision, SessionId};
+use base::{DatabaseId, NodeId, OrdMap, Revision, SessionId};
 use bytes::Bytes;
 use command::Scope;
 use keyspace::{Keyspace, UndoLog};
-use std::collections::BTreeMap;
 use twophase::{Mode, Operation, Shard, TxId, TxnStatus};
 
 /// A shard's data, borrowed while an entry is applied.
 struct ShardData<'a> {
     keyspace: &'a mut Keyspace,
     indexes: &'a mut search::Indexes,
-    sessions: &'a BTreeMap<NodeId, Session>,
+    sessions: &'a OrdMap<NodeId, Session>,
     receipts: &'a mut Receipts,
     flush_marks: &'a mut FlushMarks,
     jobs: &'a mut ShardJobs,

@@ -12,12 +12,11 @@ use crate::lock_set::visit_locks;
 use crate::op::{BatchReader, FetchKey, FetchLevel, Op, RequestId, seed_of};
 use crate::workspace::read_set::FetchedKey;
 use base::codec::Decode;
-use base::{DatabaseId, Revision, UnixMillis};
+use base::{DatabaseId, OrdSet, Revision, UnixMillis};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use twophase::{Mode, Operation};
 
-type Keys<'a> = BTreeSet<(DatabaseId, &'a [u8])>;
+type Keys<'a> = OrdSet<(DatabaseId, &'a [u8])>;
 
 /// An operation in flight, with the revision, time and seed that its entry gives it.
 struct PendingOp<'a> {

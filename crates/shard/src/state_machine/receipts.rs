@@ -9,10 +9,9 @@
 
 use crate::op::{Receipt, RequestId};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{NodeId, SessionId};
+use base::{NodeId, OrdMap, SessionId};
 use bytes::Bytes;
 use keyspace::UndoLog;
-use std::collections::BTreeMap;
 use twophase::{TxId, TxnStatus, TxnTable};
 
 /// The reply to `Op::Settle`.
@@ -29,9 +28,9 @@ pub enum Settlement {
 /// A shard's receipts.
 #[derive(Debug, Default)]
 pub struct Receipts {
-    gateways: BTreeMap<NodeId, Gateway>,
+    gateways: OrdMap<NodeId, Gateway>,
     /// The receipts of prepared transactions, by session and sequence, each with its watermark and results.
-    prepared: BTreeMap<(SessionId, u64), (TxId, u64, Bytes)>,
+    prepared: OrdMap<(SessionId, u64), (TxId, u64, Bytes)>,
 }
 
 /// The used request ids of one gateway's current incarnation.
@@ -41,7 +40,7 @@ struct Gateway {
     /// The gateway has stopped waiting for the requests below this sequence, so the shard rejects them.
     watermark: u64,
     /// The results by sequence; `None` for a request that was settled as not executed.
-    used: BTreeMap<u64, Option<Bytes>>,
+    used: OrdMap<u64, Option<Bytes>>,
 }
 
 impl Receipts {
@@ -124,11 +123,7 @@ impl Receipts {
         if id.session.incarnation == gateway.incarnation {
             gateway.watermark = gateway.watermark.max(id.watermark);
             gateway.used.insert(id.sequence, results);
-            while let Some(first) =
-                gateway.used.first_entry().filter(|first| *first.key() < gateway.watermark)
-            {
-                first.remove();
-            }
+            gateway.used.extract_if(..gateway.watermark, |_, _| true).for_each(drop);
         }
     }
 }

@@ -5,8 +5,9 @@
 
 use super::{ApplyResult, StateMachine};
 use crate::op::RequestId;
+use base::OrdMap;
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The deduplication state of one gateway's current incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,7 +61,7 @@ impl StateMachine {
 
     /// Whether `deduplicate` is certain to let each of these requests run, if they are applied next.
     pub(super) fn admits_all(&self, mut requests: impl Iterator<Item = RequestId>) -> bool {
-        let mut newest = BTreeMap::new();
+        let mut newest = OrdMap::new();
         requests.all(|from| {
             let (node, incarnation) = (from.session.node, from.session.incarnation);
             let applied = self.sessions.get(&node).map(|it| (it.incarnation, it.last));

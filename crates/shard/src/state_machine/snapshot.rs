@@ -13,13 +13,13 @@ use super::{State, StateMachine};
 use crate::spending::History;
 use crate::state_machine::fences::Fences;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Index, NodeId, UnixMillis};
+use base::{Index, NodeId, OrdMap, UnixMillis};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::digest::fnv1a;
 use keyspace::Keyspace;
 use keyspace::cold::{FileId, OpenChunk};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use twophase::TxnTable;
 
 const SNAPSHOT_VERSION: u8 = 11;
@@ -183,7 +183,7 @@ impl StateMachine {
         if applied > INDEX_MAX {
             return Err(DecodeError::Invalid("a snapshot's index"));
         }
-        let mut sessions = BTreeMap::new();
+        let mut sessions = OrdMap::new();
         for _ in 0..from.u32()? {
             let node = NodeId(from.u32()?);
             let mut session =

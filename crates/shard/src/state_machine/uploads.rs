@@ -8,9 +8,9 @@ use super::{State, StateMachine};
 use crate::lock_set;
 use crate::op::upload::{Piece, UploadId, UploadOp, decode_part};
 use crate::op::{BadBatch, Op, decode_op};
-use base::UnixMillis;
+use base::{OrdMap, UnixMillis};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use twophase::{Mode, Part, Prepare};
 
 mod snapshot;
@@ -29,7 +29,7 @@ pub const UPLOAD_LOST: &[u8] =
 /// A shard's uploads.
 #[derive(Debug, Default)]
 pub struct Uploads {
-    held: BTreeMap<UploadId, Upload>,
+    held: OrdMap<UploadId, Upload>,
     /// The operations that the current entry has executed.
     executed: Vec<Bytes>,
     /// The parts of uploads that the snapshot in progress has yet to write.
@@ -53,7 +53,7 @@ enum Content {
 }
 
 /// The uploads that were complete when an entry began. The entry's operations borrow their bytes.
-pub(super) type CompleteUploads = BTreeMap<UploadId, Bytes>;
+pub(super) type CompleteUploads = OrdMap<UploadId, Bytes>;
 
 impl Uploads {
     /// Whether the shard holds no upload.

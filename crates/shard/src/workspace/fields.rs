@@ -7,11 +7,10 @@ use super::read_plan::NamedKey;
 use super::{Layout, Workspace};
 use crate::lock_set::DatabaseKey;
 use crate::op::Invocation;
-use base::UnixMillis;
 use base::database::Hashes;
+use base::{OrdSet, UnixMillis};
 use command::spec::Group;
 use command::{Spec, id};
-use std::collections::BTreeSet;
 
 /// The fields whose expiry is a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +29,7 @@ pub enum FieldChecks {
 pub(super) struct ReadFields {
     /// The fields that commands have named. Only the first access to a field counts for the deadline, because
     /// a later access may find a TTL that the transaction itself has set.
-    named: BTreeSet<Vec<u8>>,
+    named: OrdSet<Vec<u8>>,
     /// The earliest expiry time of the named fields.
     deadline: Option<UnixMillis>,
     is_listed: bool,

@@ -11,12 +11,11 @@ use crate::op::{Evaluation, Invocation, Op, Transaction, args_of, encode_op};
 use crate::whole_shard::{Part, run_alone};
 use base::codec::Decode;
 use base::database::{Database, Kind, ScanPosition};
-use base::{DatabaseId, GroupId, Revision, Slot, UnixMillis};
+use base::{DatabaseId, GroupId, OrdMap, Revision, Slot, UnixMillis};
 use bytes::Bytes;
 use command::id;
 use command::scatter::{self, Cursor, Scan};
 use resp::Writer;
-use std::collections::BTreeMap;
 
 /// After this many SCANs, an execution is assumed to walk the whole database. It then gets larger pages,
 /// because each page costs a round trip.
@@ -200,9 +199,8 @@ impl SubTransaction {
     /// have expired between the DBSIZE and the read.
     pub(super) fn check_absence_at_counts(&mut self) {
         let counts = self.listings.iter().filter(|(command, ..)| command.spec.id == id::DBSIZE);
-        let counts = BTreeMap::from_iter(
-            counts.map(|(command, time, _)| ((command.database, *time), command.clone())),
-        );
+        let counts =
+            OrdMap::from_iter(counts.map(|(command, time, _)| ((command.database, *time), command.clone())));
         for ((database, time), count) in counts {
             let absent = self
                 .watched

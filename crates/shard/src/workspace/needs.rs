@@ -4,10 +4,9 @@
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchKey, FetchLevel};
 use crate::workspace::read_set::FetchedKey;
-use base::{GroupId, UnixMillis};
+use base::{GroupId, OrdMap, OrdSet, UnixMillis};
 use bytes::Bytes;
 use resp::Protocol;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// This node's replicas, while a workspace runs on the engine's thread.
 pub trait Replicas: std::fmt::Debug {
@@ -20,9 +19,9 @@ pub trait Replicas: std::fmt::Debug {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// The keys, and how much of each key is needed.
-    pub keys: BTreeMap<DatabaseKey, FetchLevel>,
+    pub keys: OrdMap<DatabaseKey, FetchLevel>,
     /// The questions.
-    pub questions: BTreeSet<Question>,
+    pub questions: OrdSet<Question>,
 }
 
 /// A request for a result that a workspace can't compute from its keys. The answer depends only on the

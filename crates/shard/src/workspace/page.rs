@@ -3,9 +3,8 @@
 use super::write_set::Mutation;
 use super::{OwnedInvocation, SubTransaction, Workspace};
 use base::database::{Database, Kind};
-use base::{DatabaseId, GroupId};
+use base::{DatabaseId, GroupId, OrdMap};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// The type of a key before and after an execution.
 type KindChange = (Option<Kind>, Option<Kind>);
@@ -18,7 +17,7 @@ impl Workspace {
 
     /// The sub-transaction that contains only the page's checkpoint. The map is empty if there is no
     /// checkpoint.
-    pub fn checkpoint_part(&self) -> BTreeMap<GroupId, SubTransaction> {
+    pub fn checkpoint_part(&self) -> OrdMap<GroupId, SubTransaction> {
         let part = |(group, checkpoint): &(GroupId, Bytes)| {
             (*group, SubTransaction::of_checkpoint(checkpoint.clone()))
         };
@@ -54,9 +53,9 @@ impl Workspace {
     }
 
     /// The keys of a database that the execution has written.
-    pub(crate) fn changed_keys(&mut self, database: DatabaseId) -> BTreeMap<Bytes, KindChange> {
+    pub(crate) fn changed_keys(&mut self, database: DatabaseId) -> OrdMap<Bytes, KindChange> {
         let (view, mut changes) =
-            (self.execution.keyspace.database(database, self.execution.now), BTreeMap::new());
+            (self.execution.keyspace.database(database, self.execution.now), OrdMap::new());
         let mutations =
             self.execution.writes.iter().filter_map(|(_, mut encoded)| Mutation::decode(&mut encoded).ok());
         let written = mutations.flat_map(|mutation| mutation.written_keys());

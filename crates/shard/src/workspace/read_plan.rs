@@ -2,12 +2,11 @@
 
 use crate::op::{FetchLevel, Invocation};
 use crate::workspace::read_set::FetchedKey;
-use base::{DatabaseId, Revision};
+use base::{DatabaseId, OrdSet, Revision};
 use bytes::Bytes;
 use command::id;
 use command::spec::KeyFlags;
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
 
 /// A key that a command names.
 #[derive(Clone, Copy, Debug)]
@@ -70,7 +69,7 @@ pub fn named_keys<'a>(invocation: &Invocation<'a>, small_bytes_max: u32) -> Name
 }
 
 /// Whether a fetched key is watched and has changed since.
-pub fn violates_watch(watched: &BTreeSet<(DatabaseId, Bytes, Revision)>, fetched: &FetchedKey) -> bool {
+pub fn violates_watch(watched: &OrdSet<(DatabaseId, Bytes, Revision)>, fetched: &FetchedKey) -> bool {
     let seen = |version: Revision| (fetched.database, fetched.key.clone(), version);
     let mut versions =
         watched.range(seen(Revision::NONE)..=seen(Revision::CHANGING)).map(|(.., version)| *version);

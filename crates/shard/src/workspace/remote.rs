@@ -15,12 +15,11 @@ use super::write_log::SubTransaction;
 use super::write_set::Mutation;
 use super::{FieldChecks, Halt, Workspace};
 use crate::op::{Args, Evaluation, FetchLevel, Invocation, Op, encode_op};
-use base::GroupId;
 use base::database::{Database, Kind};
+use base::{GroupId, OrdSet};
 use command::args::is;
 use command::id;
 use resp::{Frame, Writer};
-use std::collections::BTreeSet;
 
 /// A command whose shard has evaluated it, or which needs no evaluation.
 enum Prepared<'a> {
@@ -252,7 +251,7 @@ impl Workspace {
         let mutations: Vec<_> = of_shard
             .filter_map(|(_, bytes)| Some((Mutation::decode(&mut &bytes[..]).ok()?, bytes)))
             .collect();
-        let mut keys: BTreeSet<_> = named.iter().map(|key| (key.database, key.key)).collect();
+        let mut keys: OrdSet<_> = named.iter().map(|key| (key.database, key.key)).collect();
         let mut needed = Vec::new();
         for (mutation, bytes) in mutations.iter().rev() {
             if mutation.written_keys().any(|key| keys.contains(&key)) {

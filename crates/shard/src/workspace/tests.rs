@@ -9,12 +9,11 @@ use crate::op::{
 use crate::state_machine::{ApplyResult, State, StateMachine};
 use crate::workspace::read_set;
 use base::database::EventClasses;
-use base::{DatabaseId, GroupId, Revision, Rng, UnixMillis, slot_of};
+use base::{DatabaseId, GroupId, OrdSet, Revision, Rng, UnixMillis, slot_of};
 use bytes::Bytes;
 use keyspace::{Encodings, Keyspace};
 use resp::Protocol;
 use routing::SlotMap;
-use std::collections::BTreeSet;
 
 const HASH_KEY: [u64; 2] = [3, 4];
 
@@ -35,7 +34,7 @@ struct Shards {
     evaluations: usize,
     query_bytes_max: usize,
     /// The names of the actions produced so far.
-    actions: BTreeSet<String>,
+    actions: OrdSet<String>,
 }
 
 /// An event as it is compared: database, name and key.
@@ -58,7 +57,7 @@ impl Shards {
             are_large: false,
             evaluations: 0,
             query_bytes_max: 0,
-            actions: BTreeSet::new(),
+            actions: OrdSet::new(),
         }
     }
 
@@ -294,7 +293,7 @@ fn run_on_one(one: &mut Shards, requests: &[OwnedInvocation], seed: u64) -> Vec<
 
 #[test]
 fn workspace_over_many_shards_matches_a_single_shard() {
-    let mut actions = BTreeSet::new();
+    let mut actions = OrdSet::new();
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
         let (mut one, mut many) = (Shards::new(1), Shards::new(1 + rng.below(16) as u32));
@@ -340,7 +339,7 @@ fn workspace_over_many_shards_matches_a_single_shard() {
         }
         many.check();
         assert_eq!(many.evaluations > 0, many.are_large);
-        actions.append(&mut many.actions);
+        actions.extend(many.actions);
     }
     let all = "AddToString ConsumerPut ConsumerRemove Copy GroupPut GroupRemove HashAdd HashRemove HashSet HashSetExpiry ListInsert ListRemove ListReplace Notify \
                PendingPut PendingRemove Put PutString Remove Rename SetAdd SetExpiry SetRemove SortedSetAdd SortedSetPut SortedSetRemove Splice \

@@ -1,7 +1,7 @@
 //! The mutations that the commands of a workspace have made, and the sub-transactions that carry them to the
 //! shards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 use std::ops::Range;
 
 use super::write_set::Action;
@@ -23,7 +23,7 @@ pub(super) struct WriteLog {
     /// The shard of each mutation, and the mutation's end in `bytes`. A dropped mutation has length zero.
     ends: Vec<(GroupId, usize)>,
     /// The last flush of each database, with its position in `ends`. A flush has length zero there.
-    flushes: BTreeMap<DatabaseId, (usize, OwnedInvocation)>,
+    flushes: OrdMap<DatabaseId, (usize, OwnedInvocation)>,
     /// The number of leading mutations that compaction never drops.
     kept: usize,
     /// The size of `bytes` at which to compact next.
@@ -41,7 +41,7 @@ impl WriteLog {
         Self {
             bytes: Vec::new(),
             ends: Vec::new(),
-            flushes: BTreeMap::new(),
+            flushes: OrdMap::new(),
             kept: 0,
             compaction_bytes: if compacts { COMPACTION_BYTES_MIN } else { usize::MAX },
             dropped_bytes: 0,
@@ -96,7 +96,7 @@ impl WriteLog {
 
     fn compact(&mut self) {
         let mut is_dropped = vec![false; self.ends.len() - self.kept];
-        let mut overwritten = BTreeSet::new();
+        let mut overwritten = OrdSet::new();
         for (nth, is_dropped) in is_dropped.iter_mut().enumerate().rev() {
             let Ok(mutation) = Mutation::decode(&mut &self.bytes[self.range_of(self.kept + nth)]) else {
                 continue;

@@ -6,14 +6,13 @@ use super::{TIMEOUT, encryption, moment};
 use crate::Exit;
 use crate::cli::NodeArgs;
 use crate::query;
-use base::UnixMillis;
+use base::{OrdSet, UnixMillis};
 use catalog::backup::{BackupPlan, LAG_MS_MAX, Location, option};
 use client::connection::Connection;
 use client::human::{duration, printable};
 use client::{out, outln};
 use status::backup::{BackupSettings, BackupStatus, DatabaseCopy};
 use status::json::Report;
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::net::{ToSocketAddrs, UdpSocket};
@@ -197,11 +196,11 @@ fn settings_line(is_encrypted: bool, full_every: Span, keep: Keep) -> String {
 
 /// The names of the plan objects in a backup directory, which the nodes write when a backup is started.
 /// `None` for a bucket, or if this user may not list the directory.
-fn plans_at(url: &str) -> Option<BTreeSet<OsString>> {
+fn plans_at(url: &str) -> Option<OrdSet<OsString>> {
     match std::fs::read_dir(Path::new(url).join(backup::format::PLANS)) {
         _ if url.starts_with("s3://") => None,
         Ok(entries) => Some(entries.flatten().map(|entry| entry.file_name()).collect()),
-        Err(error) => (error.kind() == ErrorKind::NotFound).then(BTreeSet::new),
+        Err(error) => (error.kind() == ErrorKind::NotFound).then(OrdSet::new),
     }
 }
 

@@ -7,13 +7,12 @@ use super::span::Keep;
 use crate::Exit;
 use crate::progress::Progress;
 use backup::inventory::{Condition, Inventory, Listed, Scope, StoredFull};
-use base::UnixMillis;
+use base::{OrdMap, OrdSet, UnixMillis};
 use catalog::backup::Location;
 use client::human::{agreeing, bytes, plural, printable};
 use client::outln;
 use server::archive::store::Store;
 use server::clock;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// Deletes the objects that `keep` doesn't require. Returns `Exit::WithExceptions` if a backup is damaged, or
 /// can't be checked without its key.
@@ -32,7 +31,7 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
         check_newest(&store, &mut inventory, now)?;
     }
     let expired = inventory.expired(Scope::All, cutoff, now);
-    let mut folders: BTreeMap<&str, Vec<&Listed>> = BTreeMap::new();
+    let mut folders: OrdMap<&str, Vec<&Listed>> = OrdMap::new();
     for object in &expired {
         folders.entry(object.name.rsplit_once('/').unwrap_or_default().0).or_default().push(object);
     }
@@ -85,7 +84,7 @@ fn check_newest(store: &Store, inventory: &mut Inventory, now: UnixMillis) -> Re
         fulls.extend(sound.map(|full| ((series.cluster, series.is_continuous), full)));
     }
     fulls.sort_by_key(|(_, full)| std::cmp::Reverse(full.time));
-    let mut checked = BTreeSet::new();
+    let mut checked = OrdSet::new();
     for (kind, full) in fulls {
         if checked.contains(&kind) {
             continue;

@@ -5,12 +5,12 @@
 
 use super::process::{NodeProcess, State};
 use super::{NODES, name};
+use base::OrdSet;
 use console::demo::{Action, DemoNode, FAR_ROUND_TRIP, Process, Supervisor};
 use console::{BoxFuture, Connector, Stream};
 use resp::Frame;
 use resp::push_command;
 use status::json::Report;
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -35,9 +35,9 @@ pub(super) struct Cluster {
     /// Every fifth node that has been added to the demo's four. Only the last one may still be running.
     guests: Mutex<Vec<Arc<Node>>>,
     /// The links that are cut, each with the lower id first.
-    cuts: Mutex<BTreeSet<(u32, u32)>>,
+    cuts: Mutex<OrdSet<(u32, u32)>>,
     /// The nodes that were moved far away, which `DEBUG DELAY` simulates.
-    far: Mutex<BTreeSet<u32>>,
+    far: Mutex<OrdSet<u32>>,
 }
 
 struct Node {
@@ -46,7 +46,7 @@ struct Node {
     process: Mutex<NodeProcess>,
     /// The peers whose link changes haven't been sent to this node yet. The lock is held while they are sent,
     /// so that the commands arrive in order.
-    unsent: tokio::sync::Mutex<BTreeSet<u32>>,
+    unsent: tokio::sync::Mutex<OrdSet<u32>>,
 }
 
 impl Cluster {

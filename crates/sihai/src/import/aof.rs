@@ -14,13 +14,12 @@ use super::remap::number;
 use super::report::{skipped_line, unreadable};
 use crate::load::plan::Command;
 use crate::progress::Progress;
-use base::UnixMillis;
+use base::{OrdMap, UnixMillis};
 use client::human::{plural, quoted};
 use keyspace::rdb::STRING_BYTES_MAX;
 use keyspace::rdb::file::{Item, Key, Reader, Skipped, Writer};
 use server::clock;
 use shard::offline::Dataset;
-use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 use std::time::SystemTime;
 
@@ -88,7 +87,7 @@ pub fn replay(
 struct Replay {
     dataset: Dataset,
     /// Function libraries by name.
-    libraries: BTreeMap<Vec<u8>, Vec<u8>>,
+    libraries: OrdMap<Vec<u8>, Vec<u8>>,
     dialect: Dialect,
     database: u64,
     /// The time at which commands are replayed, which Redis streams store. It is the file's modification
@@ -107,7 +106,7 @@ impl Replay {
     fn new(total_bytes: Option<u64>) -> Self {
         Self {
             dataset: Dataset::default(),
-            libraries: BTreeMap::new(),
+            libraries: OrdMap::new(),
             dialect: Dialect::default(),
             database: 0,
             stream_time: UnixMillis(0),

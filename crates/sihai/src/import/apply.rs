@@ -17,12 +17,11 @@ use super::report::inexact;
 use crate::load::held::HeldValue;
 use crate::load::plan::{Command, RestorePlan, to_command};
 use crate::load::sender::Target;
-use base::UnixMillis;
+use base::{OrdMap, OrdSet, UnixMillis};
 use client::human::{plural, quoted};
 use keyspace::rdb::file::Key;
 use resp::Frame;
 use server::clock;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The state that the initial copy passes on to following.
@@ -37,7 +36,7 @@ pub struct Tracking {
     /// The keys that must be compared with the origin at the end. A write whose reply was lost may have
     /// failed within its batch, an abandoned attempt of the initial copy may have overwritten a later change,
     /// and SORT may have broken ties in another order.
-    pub unconfirmed: BTreeSet<Vec<u8>>,
+    pub unconfirmed: OrdSet<Vec<u8>>,
     /// The database that is selected when the origin's stream begins. An origin that is a replica passes its
     /// master's stream on, and sends no SELECT of its own.
     pub first_database: u64,
@@ -134,8 +133,8 @@ impl<'a> Applier<'a> {
 
     /// Returns a message for each database of the target that has fewer keys than the origin. `counts` has a
     /// lower bound on the number of keys in each of the origin's databases.
-    pub fn report_missing_keys(&mut self, counts: &BTreeMap<u64, u64>) -> Result<Vec<String>, String> {
-        let mut wanted = BTreeMap::<u64, u64>::new();
+    pub fn report_missing_keys(&mut self, counts: &OrdMap<u64, u64>) -> Result<Vec<String>, String> {
+        let mut wanted = OrdMap::<u64, u64>::new();
         for (database, count) in counts {
             self.mapping
                 .target_of(*database)

@@ -13,11 +13,10 @@
 use super::dialect::{field_args, pair_args, time_index};
 use super::remap::number;
 use crate::load::held::HeldValue;
-use base::UnixMillis;
 use base::database::Kind;
+use base::{OrdMap, UnixMillis};
 use keyspace::rdb::Value;
 use keyspace::rdb::file::Key;
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// How far expiry times are postponed during the initial copy, when no pass runs.
@@ -71,7 +70,7 @@ pub enum Pass {
 #[derive(Clone, Debug, Default)]
 struct Record {
     key: Option<Deadline>,
-    fields: BTreeMap<Vec<u8>, Deadline>,
+    fields: OrdMap<Vec<u8>, Deadline>,
 }
 
 impl Record {
@@ -84,7 +83,7 @@ impl Record {
 /// All expiry times that the import has set.
 #[derive(Debug)]
 pub struct Deadlines {
-    records: BTreeMap<DbKey, Record>,
+    records: OrdMap<DbKey, Record>,
     postpone_ms: u64,
     /// The running pass, and the last key that it has visited.
     pass: Option<(Pass, Bound<DbKey>)>,
@@ -98,7 +97,7 @@ const NEVER: UnixMillis = UnixMillis(u64::MAX);
 
 impl Default for Deadlines {
     fn default() -> Self {
-        let records = BTreeMap::new();
+        let records = OrdMap::new();
         Self { records, postpone_ms: COPY_POSTPONE_MS, pass: None, earliest: NEVER, earliest_in_pass: NEVER }
     }
 }

@@ -9,11 +9,10 @@ use super::list_move::ListMove;
 use super::remap::number;
 use super::report::CREATE_INDEXES;
 use crate::load::plan::{Command, to_command};
-use base::UnixMillis;
+use base::{OrdSet, UnixMillis};
 use client::errln;
 use client::human::quoted;
 use keyspace::rdb;
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// Writes to the arrays and vector sets of Redis 8, and to Valkey's path hashes. The commands of other
@@ -39,9 +38,9 @@ const FOREIGN_WRITES: [&[u8]; 14] = [
 #[derive(Debug, Default)]
 pub struct Dialect {
     /// Names of keys that were skipped, in any database. A name may hold an ordinary value by now.
-    skipped: BTreeSet<Vec<u8>>,
+    skipped: OrdSet<Vec<u8>>,
     /// The databases and keys of the filters whose changes are skipped.
-    named_filters: BTreeSet<(u64, Vec<u8>)>,
+    named_filters: OrdSet<(u64, Vec<u8>)>,
     /// Whether the user has been told that the target won't deduplicate the origin's IDMPAUTO messages.
     has_warned_of_digests: bool,
 }

@@ -4,16 +4,17 @@
 //! A key is remembered by a 64-bit hash of its name, which takes far less memory than the name.
 
 use super::remap::number;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use base::{OrdMap, OrdSet};
+use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
 /// The imported keys of each of the target's databases. Some may no longer exist.
 #[derive(Debug, Default)]
 pub struct ImportedKeys {
     hasher: RandomState,
-    databases: BTreeMap<u64, HashSet<u64>>,
+    databases: OrdMap<u64, HashSet<u64>>,
     /// The names of the imported function libraries.
-    libraries: BTreeSet<Vec<u8>>,
+    libraries: OrdSet<Vec<u8>>,
 }
 
 impl ImportedKeys {
@@ -51,7 +52,7 @@ impl ImportedKeys {
     }
 
     /// Forgets the imported function libraries, and returns their names.
-    pub fn take_libraries(&mut self) -> BTreeSet<Vec<u8>> {
+    pub fn take_libraries(&mut self) -> OrdSet<Vec<u8>> {
         std::mem::take(&mut self.libraries)
     }
 

@@ -1,15 +1,15 @@
 //! The function libraries of a server, and the names in their source code.
 
 use crate::query::field;
+use base::OrdSet;
 use client::connection::Connection;
 use client::retry::Failure;
 use resp::{ErrorKind, Frame};
-use std::collections::BTreeSet;
 
 /// The source code of each library. A server without the command FUNCTION, such as Redis 6, has none.
-pub fn sources(connection: &mut Connection) -> Result<BTreeSet<Vec<u8>>, Failure> {
+pub fn sources(connection: &mut Connection) -> Result<OrdSet<Vec<u8>>, Failure> {
     let list = match connection.execute(&[b"FUNCTION", b"LIST", b"WITHCODE"]) {
-        Err(failure) if failure.is(ErrorKind::Unsupported) => return Ok(BTreeSet::new()),
+        Err(failure) if failure.is(ErrorKind::Unsupported) => return Ok(OrdSet::new()),
         list => list?,
     };
     let source = |library: &Frame| Some(field(library, "library_code")?.as_bytes()?.to_vec());

@@ -11,11 +11,11 @@
 use super::marker::Marker;
 use crate::load::plan::{Command, to_command};
 use crate::load::sender::{TIMEOUT, Target};
+use base::OrdSet;
 use client::connection::Connection;
 use client::human::quoted;
 use client::retry::{Failure, retry};
 use resp::{ErrorKind, Frame};
-use std::collections::BTreeSet;
 
 /// A batch ends once it has this many commands, or this many bytes.
 const BATCH_COMMANDS: usize = 8192;
@@ -32,7 +32,7 @@ pub struct Link<'a> {
     address: String,
     marker: Option<Marker>,
     /// The databases that can't share a transaction with the marker.
-    not_consistent: BTreeSet<u64>,
+    not_consistent: OrdSet<u64>,
     /// The number of batches that have taken effect.
     batches: u64,
     /// Whether the connection watches the marker.
@@ -42,7 +42,7 @@ pub struct Link<'a> {
 impl<'a> Link<'a> {
     /// A link without a marker. It connects when it is first used.
     pub fn new(target: &'a Target) -> Self {
-        let (address, not_consistent) = (target.address.clone(), BTreeSet::new());
+        let (address, not_consistent) = (target.address.clone(), OrdSet::new());
         Self {
             target,
             connection: None,
@@ -56,7 +56,7 @@ impl<'a> Link<'a> {
 
     /// Writes the marker, and uses it for all later writes. Fails if the target's user may not write the
     /// marker.
-    pub fn set_marker(&mut self, marker: Marker, not_consistent: BTreeSet<u64>) -> Result<(), Failure> {
+    pub fn set_marker(&mut self, marker: Marker, not_consistent: OrdSet<u64>) -> Result<(), Failure> {
         self.read(marker.database, marker.set_command(0))?;
         self.write_batch(&marker, &[])?;
         (self.marker, self.not_consistent) = (Some(marker), not_consistent);

@@ -20,13 +20,13 @@ use crate::Exit;
 use crate::load::Counts;
 use crate::origin::Origin;
 use crate::progress::Progress;
+use base::OrdSet;
 use client::connection::{Connection, Credentials};
 use client::human::{agreeing, plural};
 use client::tls::ConnectorOptions;
 use client::{errln, outln};
 use keyspace::rdb::file::Reader;
 use server::signals::Signals;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -46,7 +46,7 @@ pub struct Shared {
     signals: OnceLock<Result<(), String>>,
     failure: OnceLock<String>,
     /// The function libraries that were sent; every master of a cluster has its own copy of them.
-    libraries: Mutex<BTreeSet<Vec<u8>>>,
+    libraries: Mutex<OrdSet<Vec<u8>>>,
     /// How many origins are copied, and the sum of their counts.
     copied: Mutex<(usize, Counts)>,
     caught_up: AtomicUsize,

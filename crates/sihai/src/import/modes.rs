@@ -8,12 +8,12 @@ use crate::progress::Progress;
 use crate::query::field;
 use catalog::state::databases::{DATABASES, Mode};
 
+use base::{OrdMap, OrdSet};
 use client::uninterrupted::Uninterrupted;
 use keyspace::rdb::Piece;
 use keyspace::rdb::file::{Item, Key, Reader};
 use resp::{ErrorKind, Frame};
 use server::clock;
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 /// The read buffer size.
@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Databases {
     /// The name and the mode of each database, by number. `None` if they aren't known.
-    listed: Option<BTreeMap<u64, (String, String)>>,
+    listed: Option<OrdMap<u64, (String, String)>>,
 }
 
 impl Databases {
@@ -45,7 +45,7 @@ impl Databases {
     }
 
     /// The numbers of the available and the local databases.
-    pub fn not_consistent(&self) -> BTreeSet<u64> {
+    pub fn not_consistent(&self) -> OrdSet<u64> {
         let all = self.listed.iter().flatten();
         all.filter(|(_, (_, mode))| mode != Mode::Consistent.name()).map(|(index, _)| *index).collect()
     }
@@ -60,7 +60,7 @@ impl Databases {
     pub fn written_by(&self, mapping: DbMapping) -> Vec<u64> {
         let all = (0..DATABASES.into()).chain(self.listed.iter().flatten().map(|(index, _)| *index));
         let named = mapping.into.or(mapping.only);
-        named.map_or_else(|| BTreeSet::from_iter(all).into_iter().collect(), |index| vec![index])
+        named.map_or_else(|| OrdSet::from_iter(all).into_iter().collect(), |index| vec![index])
     }
 
     /// Whether the import may continue through any node, because all databases that it may write are
@@ -75,7 +75,7 @@ impl Databases {
 pub(super) struct AvailableTargets {
     mapping: DbMapping,
     /// The databases' names, by number.
-    names: BTreeMap<u64, String>,
+    names: OrdMap<u64, String>,
 }
 
 impl AvailableTargets {
@@ -86,7 +86,7 @@ impl AvailableTargets {
         let all = databases.listed.iter().flatten();
         let available =
             all.filter(|(index, (_, mode))| mode == Mode::Available.name() && written.contains(index));
-        let names = BTreeMap::from_iter(available.map(|(index, (name, _))| (*index, name.clone())));
+        let names = OrdMap::from_iter(available.map(|(index, (name, _))| (*index, name.clone())));
         (!names.is_empty()).then_some(Self { mapping, names })
     }
 

@@ -8,9 +8,9 @@ use super::marker::is_marker;
 use super::remap::number;
 use crate::load::plan::{Command, to_command};
 use crate::load::sender::{Existing, Target};
+use base::OrdMap;
 use client::human::quoted;
 use command::spec::KeyFlags;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -20,14 +20,14 @@ pub struct OwnKeys {
     /// The own keys that haven't been replaced.
     keys: Mutex<ImportedKeys>,
     /// For each database with own keys: their number, and how many of them the initial copy has too.
-    counts: BTreeMap<u64, (u64, AtomicU64)>,
+    counts: OrdMap<u64, (u64, AtomicU64)>,
     policy: Existing,
 }
 
 impl OwnKeys {
     /// Scans these databases of the target. A database that the user may not scan counts as empty.
     pub fn scan(target: &Target, databases: &[u64]) -> Self {
-        let (mut link, mut keys, mut counts) = (Link::new(target), ImportedKeys::default(), BTreeMap::new());
+        let (mut link, mut keys, mut counts) = (Link::new(target), ImportedKeys::default(), OrdMap::new());
         for database in databases {
             _ = link.scan(*database, |page| {
                 for key in page.iter().filter(|key| !is_marker(key)) {

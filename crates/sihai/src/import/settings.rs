@@ -6,11 +6,11 @@ use super::remap::number;
 use crate::load::sender::Target;
 use crate::origin::Origin;
 use crate::origin::field;
+use base::OrdMap;
 use client::connection::Connection;
 use client::errln;
 use client::human::{bytes, printable};
 use resp::Frame;
-use std::collections::BTreeMap;
 use std::io;
 
 /// The settings that applications notice, each with the value of a new cluster.
@@ -20,8 +20,8 @@ const SETTINGS: [(&str, &str); 3] =
 /// The values of `SETTINGS`, and the rules of each user, as far as a server shows them.
 #[derive(Debug, Default)]
 struct Setup {
-    settings: BTreeMap<&'static str, String>,
-    users: Option<BTreeMap<String, String>>,
+    settings: OrdMap<&'static str, String>,
+    users: Option<OrdMap<String, String>>,
 }
 
 /// Prints the commands that would make the target behave like the origin, apart from its memory limit. A

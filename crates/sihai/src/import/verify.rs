@@ -14,12 +14,12 @@ use crate::Exit;
 use crate::load::sender::Target;
 use crate::origin::{self, Origin};
 use crate::progress::Progress;
+use base::{OrdMap, OrdSet};
 use client::connection::Connection;
 use client::human::{grouped, keys, quoted};
 use client::outln;
 use client::retry::Failure;
 use side::Side;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use values::Verdict;
 
@@ -61,7 +61,7 @@ struct Comparison {
     /// Whether an import follows the origin, and so postpones the target's expiry times.
     is_followed: bool,
     /// The suspects, by their master and their database at the origin.
-    suspects: BTreeMap<(usize, u64), BTreeMap<Vec<u8>, Suspect>>,
+    suspects: OrdMap<(usize, u64), OrdMap<Vec<u8>, Suspect>>,
     suspect_count: usize,
     compared: u64,
     compared_bytes: u64,
@@ -127,7 +127,7 @@ impl Comparison {
             target: Side::new(target.connect()?, &target.address),
             mapping,
             is_followed: false,
-            suspects: BTreeMap::new(),
+            suspects: OrdMap::new(),
             suspect_count: 0,
             compared: 0,
             compared_bytes: 0,
@@ -183,7 +183,7 @@ impl Comparison {
 
     /// The origin's databases that have keys on either side, each with its database at the target.
     fn databases(&mut self) -> Result<Vec<(u64, u64)>, String> {
-        let mut all = BTreeSet::from_iter(self.mapping.only);
+        let mut all = OrdSet::from_iter(self.mapping.only);
         for master in &mut self.masters {
             all.extend(master.side.used_databases()?);
         }

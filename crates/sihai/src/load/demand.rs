@@ -3,7 +3,7 @@
 use super::held::HeldValue;
 use super::plan::{Command, to_command};
 use base::codec::Encode;
-use base::{DatabaseId, DatabaseIndex};
+use base::{DatabaseId, DatabaseIndex, OrdMap};
 use catalog::forecast::Addition;
 use catalog::state::databases::Mode;
 use client::human::printable;
@@ -11,7 +11,6 @@ use keyspace::AssembledKey;
 use keyspace::rdb::Value;
 use resp::Frame;
 use shard::sizing::Sizer;
-use std::collections::BTreeMap;
 
 /// One part in this many is added to the measured size: a leader also makes room for the writes in flight.
 const MARGIN_SHARE: u64 = 10;
@@ -21,12 +20,12 @@ const MARGIN_SHARE: u64 = 10;
 pub(crate) struct Demand {
     sizer: Sizer,
     /// The size that each database gains, by its id in the source. The sizes include the margin.
-    pub(crate) additions: BTreeMap<DatabaseId, Addition>,
+    pub(crate) additions: OrdMap<DatabaseId, Addition>,
     pub(crate) keys: u64,
     /// The size of all keys, without the margin.
     pub(crate) bytes: u64,
     /// The length of each addition's longest element, which can't be divided among requests.
-    pub(crate) longest_elements: BTreeMap<DatabaseId, usize>,
+    pub(crate) longest_elements: OrdMap<DatabaseId, usize>,
 }
 
 /// The longest element that one request can write into a database under the nodes' memory caps.
@@ -41,7 +40,7 @@ pub(crate) struct ElementLimits {
 impl Demand {
     /// An empty demand.
     pub(crate) fn new(sizer: Sizer) -> Self {
-        Self { sizer, additions: BTreeMap::new(), keys: 0, bytes: 0, longest_elements: BTreeMap::new() }
+        Self { sizer, additions: OrdMap::new(), keys: 0, bytes: 0, longest_elements: OrdMap::new() }
     }
 
     /// Measures a key that will be written to a database with this number and mode.
@@ -58,7 +57,7 @@ impl Demand {
         let addition = self.additions.entry(source).or_insert_with(|| Addition {
             database,
             mode,
-            slot_bytes: BTreeMap::new(),
+            slot_bytes: OrdMap::new(),
         });
         *addition.slot_bytes.entry(slot).or_default() += bytes + bytes / MARGIN_SHARE;
         (self.keys, self.bytes) = (self.keys + 1, self.bytes + bytes);

@@ -2,12 +2,12 @@
 
 use crate::endpoint::Endpoint;
 use crate::query::gather_reports;
+use base::OrdMap;
 use client::connection::Credentials;
-use std::collections::BTreeMap;
 
 /// The number of keys that each node has evicted since its start.
 #[derive(Debug, Default)]
-pub(crate) struct Evictions(BTreeMap<u32, u64>);
+pub(crate) struct Evictions(OrdMap<u32, u64>);
 
 impl Evictions {
     /// Fetches the eviction counts of all nodes that answer.

@@ -6,11 +6,10 @@
 //! append or the rename for lack of memory.
 
 use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX, longest_element};
-use base::UnixMillis;
 use base::database::Kind;
+use base::{OrdMap, UnixMillis};
 use keyspace::rdb::file::Key;
 use keyspace::rdb::{Checksum, FilterPart, HashField, Outline, Value, write_dump};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use streams::StreamPlan;
 
@@ -315,7 +314,7 @@ fn command(name: &[u8], key: &[u8], arguments: impl Iterator<Item = Vec<u8>>) ->
 fn hash_commands(key: &[u8], fields: &[HashField]) -> Vec<Command> {
     let pairs = fields.iter().flat_map(|field| [field.field.clone(), field.value.clone()]);
     let mut commands = vec![command(b"HSET", key, pairs)];
-    let mut due: BTreeMap<UnixMillis, Vec<&HashField>> = BTreeMap::new();
+    let mut due: OrdMap<UnixMillis, Vec<&HashField>> = OrdMap::new();
     for field in fields {
         if let Some(at) = field.expires_at {
             due.entry(at).or_default().push(field);

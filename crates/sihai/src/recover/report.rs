@@ -1,10 +1,9 @@
 //! A recovery plan as text. [`losses`] is shared with `sihai export --dir`.
 
-use base::{DatabaseId, GroupId, UnixMillis};
+use base::{DatabaseId, GroupId, OrdMap, UnixMillis};
 use catalog::state::databases::{Mode, is_available};
 use client::human::{self, DateStyle, agreeing, grouped, keys, printable, quoted};
 use recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The advice that is printed after a plan that wasn't carried out.
@@ -243,7 +242,7 @@ fn damage(plan: &Plan, name: &str, report: &ReplicaReport) -> Vec<String> {
 
 /// Describes the transactions that may be torn but can't be listed one by one, with a line for each cause.
 fn unchecked(plan: &Plan) -> Vec<String> {
-    let mut by_cause: BTreeMap<String, Vec<GroupId>> = BTreeMap::new();
+    let mut by_cause: OrdMap<String, Vec<GroupId>> = OrdMap::new();
     let periods = plan.unchecked.values().filter_map(|cause| match cause {
         Unchecked::Forgotten { from, until } => Some((*from, *until)),
         _ => None,

@@ -8,14 +8,13 @@ use crate::gateways::Gateways;
 use crate::load::evictions::Evictions;
 use crate::query;
 use base::codec::Encode;
-use base::{NodeId, UnixMillis};
+use base::{NodeId, OrdMap, OrdSet, UnixMillis};
 use catalog::backup::BackupChange;
 use catalog::state::databases::Mode;
 use client::connection::{Connection, Credentials};
 use client::retry::{Failure, retry};
 use resp::Frame;
 use status::json::{Database, Report};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The timeout for one reply.
@@ -33,7 +32,7 @@ pub(super) struct Cluster {
     /// The number of keys that each node had evicted before the restore.
     evictions: Evictions,
     /// The open connections. They are kept, because they stay logged in when the users are restored.
-    connections: BTreeMap<Endpoint, Connection>,
+    connections: OrdMap<Endpoint, Connection>,
 }
 
 impl Cluster {
@@ -48,7 +47,7 @@ impl Cluster {
             gateways: Gateways::only(named.clone()),
             credentials,
             evictions: Evictions::default(),
-            connections: BTreeMap::new(),
+            connections: OrdMap::new(),
         };
         // This waits for a node that is starting, which gives a report but doesn't know its databases yet. It
         // also fails early for a user who may not restore.
@@ -150,7 +149,7 @@ impl Cluster {
         }
         // Repeat until no new shard appears: a child that was split off before its parent was raised has the
         // old revisions.
-        let mut raised = BTreeSet::new();
+        let mut raised = OrdSet::new();
         loop {
             let shards = Vec::from_iter(self.current_shards()?.into_iter().filter(|it| raised.insert(*it)));
             if shards.is_empty() {

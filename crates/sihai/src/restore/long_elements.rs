@@ -7,9 +7,9 @@
 use super::cluster::Cluster;
 use crate::load::demand::{element_limits_command, element_limits_in};
 use crate::load::plan::CHUNK_BYTES;
+use base::{OrdMap, OrdSet};
 use catalog::forecast::Addition;
 use catalog::state::databases::Mode;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The limit of a request on a full node is above one part in this many of the limit on an empty node.
 const LIMIT_RANGE: usize = 8;
@@ -22,9 +22,9 @@ const ROUNDS_PER_DOUBLING: f64 = 4.0;
 #[derive(Debug, Default)]
 pub(super) struct LongElements {
     /// For each round, the parts of the backup that have a key of that round.
-    parts: BTreeMap<u32, BTreeSet<usize>>,
+    parts: OrdMap<u32, OrdSet<usize>>,
     /// The length of the longest element of each destination, with the mode of that destination.
-    longest: BTreeMap<u32, (Mode, usize)>,
+    longest: OrdMap<u32, (Mode, usize)>,
 }
 
 /// The round of a key whose longest element has this length. Higher rounds are sent first.
@@ -41,7 +41,7 @@ impl LongElements {
     }
 
     /// The rounds that must go before all other keys, in order, each with the parts that have its keys.
-    pub(super) fn rounds(&self) -> impl Iterator<Item = (u32, &BTreeSet<usize>)> {
+    pub(super) fn rounds(&self) -> impl Iterator<Item = (u32, &OrdSet<usize>)> {
         let lowest = round_of(self.length_max() / LIMIT_RANGE);
         self.parts.range(lowest..).rev().map(|(round, parts)| (*round, parts))
     }
@@ -50,7 +50,7 @@ impl LongElements {
     /// would take every element.
     pub(super) fn can_order_help(&self, cluster: &mut Cluster) -> Result<bool, String> {
         let nothing =
-            |&(mode, _): &(Mode, usize)| Addition { database: None, mode, slot_bytes: BTreeMap::new() };
+            |&(mode, _): &(Mode, usize)| Addition { database: None, mode, slot_bytes: OrdMap::new() };
         let command = element_limits_command(Vec::from_iter(self.longest.values().map(nothing)));
         let reply = cluster.call(&Vec::from_iter(command.iter().map(Vec::as_slice)))?;
         let mut databases = self.longest.values().zip(element_limits_in(&reply));

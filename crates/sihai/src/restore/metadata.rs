@@ -8,7 +8,7 @@ use super::arguments::Arguments;
 use super::cluster::Cluster;
 use super::databases::Destination;
 use crate::query::field;
-use base::DatabaseIndex;
+use base::{DatabaseIndex, OrdMap};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::acl::permissions::Access;
@@ -19,7 +19,6 @@ use client::connection::Credentials;
 use client::human::{self, printable};
 use client::{errln, outln};
 use resp::Frame;
-use std::collections::BTreeMap;
 
 /// How long a job may take to stop, in seconds.
 const JOB_STOP_SECONDS: &[u8] = b"20";
@@ -126,14 +125,14 @@ pub(super) fn restore(
         ));
     }
     let users =
-        if has_users { users_of(catalog, cluster.credentials(), &mut remarks) } else { BTreeMap::new() };
+        if has_users { users_of(catalog, cluster.credentials(), &mut remarks) } else { OrdMap::new() };
     if arguments.dry_run {
         return Ok(remarks);
     }
     if has_settings {
         restore_programs(catalog, cluster)?;
     }
-    let mut settings = if has_settings { catalog.portable_settings() } else { BTreeMap::new() };
+    let mut settings = if has_settings { catalog.portable_settings() } else { OrdMap::new() };
     // A cluster with fewer nodes than the original has more data on each node, so `maxmemory` may be too low.
     let limit =
         settings.get(MAXMEMORY).and_then(|bytes| bytes.parse::<u64>().ok()).filter(|bytes| *bytes > 0);
@@ -179,7 +178,7 @@ fn restore_programs(catalog: &Catalog, cluster: &mut Cluster) -> Result<(), Stri
 }
 
 /// The backup's users. The operator's user is left out if restoring it would lock the operator out.
-fn users_of(catalog: &Catalog, operator: &Credentials, remarks: &mut Remarks) -> BTreeMap<Bytes, User> {
+fn users_of(catalog: &Catalog, operator: &Credentials, remarks: &mut Remarks) -> OrdMap<Bytes, User> {
     let mut users = catalog.users().clone();
     let name = Bytes::copy_from_slice(operator.user.as_deref().map_or(DEFAULT, str::as_bytes));
     let Some(user) = users.get(&name) else { return users };

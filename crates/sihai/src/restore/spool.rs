@@ -2,9 +2,8 @@
 
 use crate::temporary;
 use backup::restore::{Spool, Visit};
-use base::GroupId;
+use base::{GroupId, OrdMap};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -14,12 +13,12 @@ pub(super) struct FileSpool {
     file: File,
     length: u64,
     /// The offset and length of each range of log entries in the file, by group.
-    pieces: BTreeMap<GroupId, Vec<(u64, usize)>>,
+    pieces: OrdMap<GroupId, Vec<(u64, usize)>>,
 }
 
 impl FileSpool {
     pub(super) fn create() -> Result<Self, String> {
-        Ok(Self { file: temporary::file().map_err(failed)?, length: 0, pieces: BTreeMap::new() })
+        Ok(Self { file: temporary::file().map_err(failed)?, length: 0, pieces: OrdMap::new() })
     }
 }
 

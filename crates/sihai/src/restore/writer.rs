@@ -13,7 +13,7 @@ use crate::load::held::HeldValue;
 use backup::AssembledKey;
 use backup::format::Part;
 use backup::restore::Restore;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, OrdMap, OrdSet, UnixMillis};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::Mode;
@@ -21,7 +21,6 @@ use client::human::{self, grouped};
 use keyspace::rdb::Piece;
 use resp::{ErrorKind, Frame};
 use shard::state_machine::revisions::revision_floor;
-use std::collections::{BTreeMap, BTreeSet};
 
 mod restart;
 
@@ -44,7 +43,7 @@ pub(super) struct Totals {
     /// The number of additional keys in the destinations, which clients have written meanwhile.
     pub(super) others: u64,
     /// The databases that were being restored when the backup was taken.
-    pub(super) unfinished: BTreeSet<DatabaseId>,
+    pub(super) unfinished: OrdSet<DatabaseId>,
 }
 
 /// One run of a restore.
@@ -53,10 +52,10 @@ pub(super) struct Writer<'a> {
     archive: &'a Metered<'a>,
     source: Source,
     /// This restore's records, by their databases' numbers.
-    records: BTreeMap<u32, Record>,
+    records: OrdMap<u32, Record>,
     /// The databases that hold a record. The record is this restore's, or is all that an earlier restore has
     /// left.
-    holders: BTreeMap<u32, Gateways>,
+    holders: OrdMap<u32, Gateways>,
     totals: Totals,
     /// The memory that the keys need, if they must fit beside live data.
     fit: Option<Fit>,
@@ -122,7 +121,7 @@ impl<'a> Writer<'a> {
     ) -> Result<(), String> {
         let (archive, mut fit) = (self.archive, Fit::new(catalog));
         // Skip as many keys as an interrupted restore has written to each database: they take no more memory.
-        let mut written = BTreeMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
+        let mut written = OrdMap::from_iter(contents.iter().map(|it| (Some(it.index), it.keys)));
         archive.extra_pass("checking", || {
             self.read_all(destinations, cluster.now(), |_, destination, key| {
                 match written.get_mut(&destination.index) {
@@ -249,12 +248,12 @@ impl<'a> Writer<'a> {
         visit: &mut dyn FnMut(&mut Self, &'d Destination, HeldKey) -> Result<(), String>,
     ) -> Result<(), String> {
         let (restore, archive) = (self.restore, self.archive);
-        let destinations: BTreeMap<_, _> = destinations.into_iter().map(|it| (it.id, it)).collect();
+        let destinations: OrdMap<_, _> = destinations.into_iter().map(|it| (it.id, it)).collect();
         if destinations.is_empty() {
             part.block_names(restore.full_name()).iter().for_each(|name| archive.count(name));
             return Ok(());
         }
-        let mut incomplete = BTreeMap::new();
+        let mut incomplete = OrdMap::new();
         restore.read_pieces(part, &mut |Piece { item, is_last, .. }| {
             if is_last {
                 archive.count_key();

@@ -3,8 +3,8 @@
 
 use crate::common;
 use crate::common::load::Load;
+use base::OrdMap;
 use resp::{Limits, Progress, Reader};
-use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -41,8 +41,8 @@ struct FaultyServer {
 
 struct Data {
     fault: Fault,
-    values: BTreeMap<Vec<u8>, i64>,
-    counts: BTreeMap<Vec<u8>, u32>,
+    values: OrdMap<Vec<u8>, i64>,
+    counts: OrdMap<Vec<u8>, u32>,
     /// The number of injected faults.
     injected: u32,
     /// The number of commands since the fault, or since the start.
@@ -59,7 +59,7 @@ impl FaultyServer {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("there is a free port");
         let port = listener.local_addr().expect("it has an address").port();
         let data =
-            Data { fault, values: BTreeMap::new(), counts: BTreeMap::new(), injected: 0, commands_since: 0 };
+            Data { fault, values: OrdMap::new(), counts: OrdMap::new(), injected: 0, commands_since: 0 };
         let data = Arc::new(Mutex::new(data));
         let shared = data.clone();
         std::thread::spawn(move || {

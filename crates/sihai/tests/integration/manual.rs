@@ -4,7 +4,7 @@
 use crate::common::timing::Timing;
 use crate::common::tls::Certificates;
 use crate::common::{Dir, Node, Ports, cluster_with, ok, serve_with_defaults, wait_for};
-use std::collections::BTreeMap;
+use base::OrdMap;
 use std::path::{Path, PathBuf};
 
 const METRICS_BEGIN: &str =
@@ -22,7 +22,7 @@ fn page_path(name: &str) -> PathBuf {
 }
 
 /// One table row for each metric of a `/metrics` response, by name.
-fn metric_rows(metrics: &str) -> BTreeMap<String, String> {
+fn metric_rows(metrics: &str) -> OrdMap<String, String> {
     let row = |family: &str| {
         let mut lines = family.lines();
         let (name, help) = lines.next()?.split_once(' ')?;
@@ -101,7 +101,7 @@ fn the_configuration_page_lists_every_parameter_with_its_default() {
     let texts = reply.elements().expect("an array").iter();
     let texts: Vec<&str> =
         texts.map(|text| std::str::from_utf8(text.as_bytes().expect("a string")).expect("UTF-8")).collect();
-    let actual: BTreeMap<&str, &str> = texts.chunks(2).map(|pair| (pair[0], pair[1])).collect();
+    let actual: OrdMap<&str, &str> = texts.chunks(2).map(|pair| (pair[0], pair[1])).collect();
 
     let page = std::fs::read_to_string(page_path("configuration.md")).expect("the page exists");
     let [cluster_wide, per_node, read_only] =

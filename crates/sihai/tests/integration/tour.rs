@@ -3,7 +3,7 @@
 
 use crate::common::timing::Timing;
 use crate::common::{Client, Dir, Node, Ports, format_reply};
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// A typed line and its expected output.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,10 +36,10 @@ fn steps(page: &str) -> Vec<Step> {
 /// The tour's nodes, by directory name, and their clients.
 struct TourCluster {
     dir: Dir,
-    nodes: BTreeMap<String, (Ports, Option<Node>)>,
-    clients: BTreeMap<String, Client>,
+    nodes: OrdMap<String, (Ports, Option<Node>)>,
+    clients: OrdMap<String, Client>,
     /// Maps the page's peer addresses to the actual ports.
-    peers: BTreeMap<String, u16>,
+    peers: OrdMap<String, u16>,
 }
 
 impl TourCluster {
@@ -93,7 +93,7 @@ fn the_tour_is_true_line_by_line() {
         tour_steps,
         "one tour in two languages"
     );
-    let (nodes, clients, peers) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let (nodes, clients, peers) = (OrdMap::new(), OrdMap::new(), OrdMap::new());
     let mut cluster = TourCluster { dir: Dir::new("tour"), nodes, clients, peers };
     for Step { to, typed, expected } in tour_steps {
         match to {

@@ -9,7 +9,7 @@
 use super::Violation;
 use crate::history::{AvailableAction, AvailableHistory, AvailableOp, History, Outcome, Reply};
 use crate::world::MILLI;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 
 /// Checks the final reads against the operations.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -59,8 +59,8 @@ fn describe(available: &AvailableHistory, member: u64) -> String {
     available.ops.iter().filter(is_about).map(line).collect::<Vec<_>>().join(", ")
 }
 
-fn wrong_members(history: &History, members: &BTreeSet<u64>) -> Vec<Violation> {
-    let mut removed: BTreeMap<u64, bool> = BTreeMap::new();
+fn wrong_members(history: &History, members: &OrdSet<u64>) -> Vec<Violation> {
+    let mut removed: OrdMap<u64, bool> = OrdMap::new();
     for op in &history.available.ops {
         if let AvailableAction::Remove(member) = op.action
             && op.outcome != Outcome::Rejected

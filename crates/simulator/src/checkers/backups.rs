@@ -11,13 +11,12 @@ use crate::history::backups::Backups;
 use backup::format::Owner;
 use backup::inventory::Point;
 use backup::restore::{Archive, Restore, Spool, Visit};
-use base::{DatabaseId, DatabaseIndex, GroupId, UnixMillis};
+use base::{DatabaseId, DatabaseIndex, GroupId, OrdMap, UnixMillis};
 use bytes::Bytes;
 use keyspace::rdb::Value;
-use std::collections::BTreeMap;
 
 /// The shards' keys at one moment.
-type Keys = BTreeMap<(DatabaseId, Vec<u8>), Value>;
+type Keys = OrdMap<(DatabaseId, Vec<u8>), Value>;
 
 /// Restores every moment, and compares it with the history.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -92,7 +91,7 @@ impl Archive for Backups {
 
 /// The log of a backup that is being read.
 #[derive(Default)]
-pub(crate) struct MemorySpool(BTreeMap<GroupId, Vec<Bytes>>);
+pub(crate) struct MemorySpool(OrdMap<GroupId, Vec<Bytes>>);
 
 impl Spool for MemorySpool {
     fn push(&mut self, group: GroupId, run: &[u8]) -> Result<(), String> {

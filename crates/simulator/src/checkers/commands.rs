@@ -9,9 +9,9 @@ use super::Violation;
 use crate::commands::{Action, Model, Request, StoredKey, render};
 use crate::history::History;
 use crate::history::commands::{Call, Outcome, Round};
+use base::OrdSet;
 use command::id;
 use resp::{ErrorKind, Frame};
-use std::collections::BTreeSet;
 
 /// The random choices that are tried for an SPOP without a reply.
 const CHOICES_MAX: u64 = 100;
@@ -41,7 +41,7 @@ pub fn check_round(round: &Round) -> Result<(), String> {
     }
     let mut model = Model::new(&round.keys, round.policy);
     model.execute(&setup.request, None);
-    let mut search = Search { calls: &round.calls, seen: BTreeSet::new(), order: Vec::new(), longest: None };
+    let mut search = Search { calls: &round.calls, seen: OrdSet::new(), order: Vec::new(), longest: None };
     let has_no_effect = |call: &Call| match call.outcome {
         Outcome::Done(..) => false,
         Outcome::Unknown => !call.request.action.is_write(),
@@ -90,7 +90,7 @@ struct State {
 
 struct Search<'a> {
     calls: &'a [Call],
-    seen: BTreeSet<[u64; 5]>,
+    seen: OrdSet<[u64; 5]>,
     order: Vec<usize>,
     longest: Option<(Vec<usize>, State)>,
 }

@@ -4,8 +4,7 @@
 //! not by the number of operations.
 
 use crate::world::AvailableDigest;
-use base::NodeId;
-use std::collections::BTreeSet;
+use base::{NodeId, OrdSet};
 
 /// The most CRDT elements that a replica may keep beyond the visible ones: concurrent values, per-incarnation
 /// counter contributions, and their reset baselines. The workload has about sixty counters and changes them
@@ -17,7 +16,7 @@ pub fn differences(replicas: &[(NodeId, AvailableDigest)]) -> Vec<String> {
     let Some(((first, model), others)) = replicas.split_first() else { return Vec::new() };
     let mut lines = Vec::new();
     for (node, replica) in others {
-        let keys: BTreeSet<_> = model.values.keys().chain(replica.values.keys()).collect();
+        let keys: OrdSet<_> = model.values.keys().chain(replica.values.keys()).collect();
         for key in keys {
             let (one, other) = (model.values.get(key), replica.values.get(key));
             if one != other {
@@ -58,12 +57,12 @@ pub fn excess_metadata(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
+    use base::OrdMap;
 
     fn replica(encoded: &'static [u8], stats: node::CrdtStats) -> (NodeId, AvailableDigest) {
         (
             NodeId(encoded.len() as u32),
-            AvailableDigest { state: encoded.into(), values: BTreeMap::new(), stats },
+            AvailableDigest { state: encoded.into(), values: OrdMap::new(), stats },
         )
     }
 

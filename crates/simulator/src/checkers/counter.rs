@@ -4,7 +4,7 @@
 
 use super::Violation;
 use crate::history::{History, Operation, Outcome, Reply};
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// Checks the counter that all clients share.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -26,7 +26,7 @@ fn acknowledged(calls: &[Operation<()>]) -> impl Iterator<Item = (u64, u64, i64)
 }
 
 fn duplicate_reply(calls: &[Operation<()>]) -> Option<Violation> {
-    let mut seen = BTreeMap::new();
+    let mut seen = OrdMap::new();
     acknowledged(calls).find_map(|(called, _, number)| {
         let before = seen.insert(number, called)?;
         let text = format!("two INCRs returned {number}: those sent at {before} and {called} ns");

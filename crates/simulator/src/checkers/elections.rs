@@ -5,23 +5,22 @@
 
 use super::Violation;
 use crate::world::Probe;
-use base::{GroupId, Index, ReplicaId, Term};
-use std::collections::BTreeMap;
+use base::{GroupId, Index, OrdMap, ReplicaId, Term};
 
 /// The leaders and commits observed in all groups.
 #[derive(Debug, Default)]
 pub struct Elections {
-    leaders: BTreeMap<(GroupId, Term), ReplicaId>,
+    leaders: OrdMap<(GroupId, Term), ReplicaId>,
     /// The highest commit index of each group, and a term in which it was observed.
-    committed: BTreeMap<GroupId, (Index, Term)>,
+    committed: OrdMap<GroupId, (Index, Term)>,
     /// The terms of committed entries.
-    terms: BTreeMap<(GroupId, Index), Term>,
+    terms: OrdMap<(GroupId, Index), Term>,
 }
 
 impl Elections {
     /// The number of terms in which each group has had a leader.
-    pub fn leader_changes(&self) -> BTreeMap<GroupId, usize> {
-        let mut counts = BTreeMap::new();
+    pub fn leader_changes(&self) -> OrdMap<GroupId, usize> {
+        let mut counts = OrdMap::new();
         self.leaders.keys().for_each(|(group, _)| *counts.entry(*group).or_default() += 1);
         counts
     }

@@ -5,7 +5,7 @@
 
 use super::Violation;
 use crate::history::{History, Operation, Outcome, Reply};
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// The terminator of each fragment.
 pub const SEPARATOR: u8 = b';';
@@ -18,7 +18,7 @@ pub fn check(history: &History) -> Vec<Violation> {
         Some(Reply::Nil) => b"",
         Some(other) => return vec![violation(format!("GET answered {other:?}"))],
     };
-    let mut ends: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
+    let mut ends: OrdMap<&[u8], Vec<usize>> = OrdMap::new();
     let mut end = 0;
     for fragment in value.split_inclusive(|&byte| byte == SEPARATOR) {
         end += fragment.len();

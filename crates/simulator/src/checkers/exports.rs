@@ -4,8 +4,8 @@ use super::Violation;
 use super::moments::{self, Moment};
 use crate::history::History;
 use crate::history::exports::Export;
+use base::OrdMap;
 use keyspace::rdb::file::{Item, Key, Reader};
-use std::collections::BTreeMap;
 
 /// Reads every file, and compares it with the history.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -15,7 +15,7 @@ pub fn check(history: &History) -> Vec<Violation> {
 }
 
 fn read(Export { taken, file }: &Export) -> Result<Moment, String> {
-    let mut keys = BTreeMap::new();
+    let mut keys = OrdMap::new();
     for key in read_keys(file).map_err(|error| format!("the file of {taken:?} ns: {error}"))? {
         if let Some(value) = keys.insert((key.database, key.key), key.value) {
             return Err(format!("a key is exported twice, first as {value:?}"));

@@ -10,10 +10,10 @@ use super::Violation;
 use crate::history::History;
 use crate::history::gathers::{Gather, Topic};
 use crate::world::MILLI;
+use base::OrdMap;
 use serde::de::DeserializeOwned;
 use status::gather::{self, Clients, Gathered, SlowCommand, Transaction};
 use status::json::Report;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The longest wait in a healthy cluster: the 300 ms for a peer's lost reply, a tick, and the round trip.
@@ -35,7 +35,7 @@ struct Reading {
 
 /// Checks all replies.
 pub fn check(history: &History) -> Vec<Violation> {
-    let mut newest = BTreeMap::new();
+    let mut newest = OrdMap::new();
     let violation = |gather: &Gather| {
         let Gather { topic, called, returned, .. } = *gather;
         let is_prompt =
@@ -74,7 +74,7 @@ fn parse<T: DeserializeOwned>(gather: &Gather) -> Result<Gathered<T>, String> {
 fn check_status(
     gather: &Gather,
     pauses: &[Range<u64>],
-    newest: &mut BTreeMap<u32, Reading>,
+    newest: &mut OrdMap<u32, Reading>,
 ) -> Result<(), String> {
     for gather::NodeReport { node, age_ms, report } in parse::<Report>(gather)?.reports {
         if report.node != node {

@@ -10,7 +10,7 @@ use super::Violation;
 use crate::history::History;
 use crate::history::jobs::{Call, Jobs, Kind, Status};
 use crate::workload::jobs::QUEUES;
-use std::collections::BTreeSet;
+use base::OrdSet;
 
 /// How long a pop may outlive its gateway: its transit time, plus the silence after which the leader returns
 /// the popped job.
@@ -34,13 +34,13 @@ pub fn no_errors_since(jobs: &Jobs, since: u64) -> Result<(), String> {
 }
 
 /// The jobs that were delivered or remain queued. Fails on a duplicate or a job that was never pushed.
-fn accounted_jobs(jobs: &Jobs) -> Result<BTreeSet<usize>, String> {
+fn accounted_jobs(jobs: &Jobs) -> Result<OrdSet<usize>, String> {
     let delivered = jobs.calls.iter().flat_map(|call| match (&call.status, call.kind) {
         (Status::Done(popped), Kind::Pop) => &popped[..],
         _ => &[],
     });
     let left = (0..QUEUES).filter_map(|queue| jobs.remaining(queue)).flatten();
-    let mut found = BTreeSet::new();
+    let mut found = OrdSet::new();
     for job in delivered.chain(&jobs.undelivered).chain(left) {
         let push = jobs.calls.get(*job).filter(|call| call.kind == Kind::Push);
         if push.is_none_or(|push| matches!(push.status, Status::Rejected(_))) {
@@ -53,7 +53,7 @@ fn accounted_jobs(jobs: &Jobs) -> Result<BTreeSet<usize>, String> {
     Ok(found)
 }
 
-fn check_no_loss(jobs: &Jobs, found: &BTreeSet<usize>) -> Result<(), String> {
+fn check_no_loss(jobs: &Jobs, found: &OrdSet<usize>) -> Result<(), String> {
     if (0..QUEUES).any(|queue| jobs.remaining(queue).is_none()) {
         return Ok(());
     }

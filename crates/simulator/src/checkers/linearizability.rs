@@ -9,7 +9,7 @@
 //! A command with an unknown outcome may take effect at any time after its call, or never. A rejected command
 //! is left out of the history, so if it did take effect, the replies that observed it can't be linearized.
 
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// The sequential specification of an object.
 pub trait Model {
@@ -103,11 +103,11 @@ struct Search<'a, M: Model> {
     /// The number of answered calls.
     answered: usize,
     states: Vec<Vec<M::State>>,
-    numbers: BTreeMap<Vec<M::State>, u32>,
+    numbers: OrdMap<Vec<M::State>, u32>,
     /// Memoized transitions, by state and call.
-    transitions: BTreeMap<(u32, u32), Option<u32>>,
+    transitions: OrdMap<(u32, u32), Option<u32>>,
     /// For each set of answered calls and state: the sets of unknown calls with which it was reached.
-    seen: BTreeMap<(Mask, u32), Vec<Mask>>,
+    seen: OrdMap<(Mask, u32), Vec<Mask>>,
 }
 
 /// A frame of the depth-first search: a configuration and its untried successors.
@@ -132,9 +132,9 @@ impl<'a, M: Model> Search<'a, M> {
             order,
             position,
             states: Vec::new(),
-            numbers: BTreeMap::new(),
-            transitions: BTreeMap::new(),
-            seen: BTreeMap::new(),
+            numbers: OrdMap::new(),
+            transitions: OrdMap::new(),
+            seen: OrdMap::new(),
         }
     }
 

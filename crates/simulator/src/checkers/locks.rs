@@ -3,11 +3,11 @@
 
 use super::Violation;
 use crate::history::{History, LockHold};
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// Checks all locks and leases.
 pub fn check(history: &History) -> Vec<Violation> {
-    let mut seen: BTreeMap<(usize, u64), &LockHold> = BTreeMap::new();
+    let mut seen: OrdMap<(usize, u64), &LockHold> = OrdMap::new();
     let mut violations = Vec::new();
     for hold in &history.lock_holds {
         if let Some(before) = seen.insert((hold.lock, hold.count), hold) {
@@ -15,7 +15,7 @@ pub fn check(history: &History) -> Vec<Violation> {
             violations.push(Violation::new("locks", text));
         }
     }
-    let mut written = BTreeMap::new();
+    let mut written = OrdMap::new();
     for (count, worker) in &history.leased {
         if let Some(before) = written.insert(count, worker) {
             let text = format!(

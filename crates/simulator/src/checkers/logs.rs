@@ -4,13 +4,12 @@
 
 use super::Violation;
 use crate::world::Probe;
-use base::{GroupId, ReplicaId};
-use std::collections::BTreeMap;
+use base::{GroupId, OrdMap, ReplicaId};
 
 /// The latest observation of each replica.
 #[derive(Debug, Default)]
 pub struct Logs {
-    seen: BTreeMap<(GroupId, ReplicaId), Observation>,
+    seen: OrdMap<(GroupId, ReplicaId), Observation>,
 }
 
 #[derive(Debug)]

@@ -3,13 +3,13 @@
 
 use super::Violation;
 use crate::history::History;
-use std::collections::BTreeSet;
+use base::OrdSet;
 
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Checks for lost increments, revived hash fields and starved scripts.
 pub fn check(history: &History) -> Vec<Violation> {
-    let mut seen = BTreeSet::new();
+    let mut seen = OrdSet::new();
     let repeated = history.long_scripts.values.iter().find(|value| !seen.insert(**value));
     let lost =
         repeated.map(|value| Violation::new("counter", format!("two increments have returned {value}")));

@@ -9,15 +9,15 @@ use crate::history::swaps::{Outcome as SwapOutcome, Request, Step};
 use crate::history::{AccountAction, History, Outcome, Pair};
 use crate::workload::codec;
 use crate::workload::swaps::{DATABASES, counter_keys};
+use base::OrdMap;
 use keyspace::rdb::Value;
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// The reads that are added to a pair's calls at a time, to stay below the linearizability checker's limit.
 const READS_MAX: usize = 16;
 
 /// The strings of one database.
-type Strings = BTreeMap<Vec<u8>, Vec<u8>>;
+type Strings = OrdMap<Vec<u8>, Vec<u8>>;
 
 /// The strings of database 0 and of the two swapped databases at one moment.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ impl Moment {
     /// Extracts the strings from `keys`. `database_at` maps a database's number to its id in `keys`.
     pub(super) fn new<D: Copy + Eq>(
         taken: RangeInclusive<u64>,
-        keys: &BTreeMap<(D, Vec<u8>), Value>,
+        keys: &OrdMap<(D, Vec<u8>), Value>,
         database_at: impl Fn(u32) -> Option<D>,
     ) -> Self {
         let strings_at = |index| {

@@ -10,14 +10,14 @@ use super::Violation;
 use crate::history::patterns::{CART_TTL_MS, Pattern, PatternOp, Step};
 use crate::history::{History, Outcome, Reply};
 use crate::world::MILLI;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 
 /// How far correct clocks may differ, with a margin.
 const SKEW: u64 = 700 * MILLI;
 
 /// Checks the final reads against the writes.
 pub fn check(history: &History) -> Vec<Violation> {
-    let check = |(pattern, left): (&Pattern, &BTreeSet<u64>)| {
+    let check = |(pattern, left): (&Pattern, &OrdSet<u64>)| {
         let ops: Vec<&PatternOp> = history.patterns.ops.iter().filter(|op| op.pattern == *pattern).collect();
         let (name, wrong) = match pattern {
             Pattern::Limiter => ("limiter", counter_without_ttl(history, &ops, left)),
@@ -36,7 +36,7 @@ fn is_durable(history: &History, op: &PatternOp) -> bool {
     matches!(op.outcome, Outcome::Done(_)) && !history.available.may_have_lost(op.host, op.called)
 }
 
-fn counter_without_ttl(history: &History, ops: &[&PatternOp], left: &BTreeSet<u64>) -> Option<String> {
+fn counter_without_ttl(history: &History, ops: &[&PatternOp], left: &OrdSet<u64>) -> Option<String> {
     left.iter().find_map(|key| {
         let ops = || ops.iter().filter(|op| op.key == *key && op.outcome != Outcome::Rejected);
         let count = |step| {
@@ -49,9 +49,9 @@ fn counter_without_ttl(history: &History, ops: &[&PatternOp], left: &BTreeSet<u6
     })
 }
 
-fn wrong_item(history: &History, ops: &[&PatternOp], left: &BTreeSet<u64>) -> Option<String> {
+fn wrong_item(history: &History, ops: &[&PatternOp], left: &OrdSet<u64>) -> Option<String> {
     let removals = ops.iter().filter(|op| op.step == Step::Remove && op.outcome != Outcome::Rejected);
-    let removals: BTreeMap<u64, &PatternOp> = removals.map(|op| (op.item, *op)).collect();
+    let removals: OrdMap<u64, &PatternOp> = removals.map(|op| (op.item, *op)).collect();
     ops.iter().filter(|op| op.step == Step::Add).find_map(|added| {
         let is_there = left.contains(&added.item);
         match removals.get(&added.item) {
@@ -66,8 +66,8 @@ fn wrong_item(history: &History, ops: &[&PatternOp], left: &BTreeSet<u64>) -> Op
     })
 }
 
-fn lost_late_item(history: &History, ops: &[&PatternOp], left: &BTreeSet<u64>) -> Option<String> {
-    let expiries: BTreeMap<u64, &PatternOp> =
+fn lost_late_item(history: &History, ops: &[&PatternOp], left: &OrdSet<u64>) -> Option<String> {
+    let expiries: OrdMap<u64, &PatternOp> =
         ops.iter().filter(|op| op.step == Step::Expire).map(|op| (op.key, *op)).collect();
     let is_late = |added: &PatternOp| {
         expiries.get(&added.key).is_none_or(|expiry| {

@@ -5,7 +5,7 @@
 
 use super::Violation;
 use crate::history::{History, PubSubHistory, Published, Status, Subscriber};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 
 /// Checks every subscriber's received messages and cached values.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -24,7 +24,7 @@ pub fn check(history: &History) -> Vec<Violation> {
 }
 
 fn misdelivered(pubsub: &PubSubHistory, subscriber: &Subscriber) -> Option<String> {
-    let (mut last_of, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    let (mut last_of, mut seen) = (OrdMap::new(), OrdSet::new());
     subscriber.received.iter().find_map(|&message| {
         let Some(published) =
             pubsub.published.get(message).filter(|publish| publish.status != Status::Rejected)
@@ -44,14 +44,14 @@ fn missing<'a>(
     pubsub: &'a PubSubHistory,
     subscriber: &'a Subscriber,
 ) -> impl Iterator<Item = (usize, &'a Published)> {
-    let received: BTreeSet<usize> = subscriber.received.iter().copied().collect();
+    let received: OrdSet<usize> = subscriber.received.iter().copied().collect();
     pubsub.published.iter().enumerate().filter(move |(message, publish)| {
         publish.status == Status::Done && publish.called > subscriber.since && !received.contains(message)
     })
 }
 
 fn skipped(pubsub: &PubSubHistory, subscriber: &Subscriber) -> Option<String> {
-    let last_of: BTreeMap<usize, usize> = subscriber
+    let last_of: OrdMap<usize, usize> = subscriber
         .received
         .iter()
         .filter_map(|message| Some((pubsub.published[*message].by?, *message)))

@@ -12,7 +12,7 @@
 use super::Violation;
 use crate::history::{History, ORDERED, Operation, Outcome, QUEUES, QueueAction, QueueIndex, Reply};
 use crate::workload::{codec, queues::remaining};
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// How long after its client gave up a pop may still take effect, while faults are active.
 const UNKNOWN_WINDOW: u64 = 12_000_000_000;
@@ -27,7 +27,7 @@ type Call = Operation<QueueAction>;
 
 /// Checks the queues.
 pub fn check(history: &History) -> Vec<Violation> {
-    let checker = Checker { history, calls: &history.queues.calls, exits: BTreeMap::new() };
+    let checker = Checker { history, calls: &history.queues.calls, exits: OrdMap::new() };
     let checked = checker.check();
     checked.err().into_iter().map(|text| Violation::new("queues", text)).collect()
 }
@@ -36,7 +36,7 @@ struct Checker<'a> {
     history: &'a History,
     calls: &'a [Call],
     /// For each element, a description of how it left its queue.
-    exits: BTreeMap<usize, String>,
+    exits: OrdMap<usize, String>,
 }
 
 impl Checker<'_> {

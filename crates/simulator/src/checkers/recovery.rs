@@ -4,9 +4,8 @@
 //! receipts show which halves have survived.
 
 use super::Violation;
-use base::{GroupId, NodeId, UnixMillis};
+use base::{GroupId, NodeId, OrdMap, UnixMillis};
 use recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
-use std::collections::BTreeMap;
 
 const CHECKER: &str = "recovery";
 
@@ -56,10 +55,10 @@ pub fn receipt_key(account: u64, transfer: usize) -> String {
 }
 
 /// Checks the keys of the recovered cluster, `found`, against the transfers and the plan.
-pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan) -> (Vec<Violation>, Torn) {
+pub fn check(transfers: &[Transfer], found: &OrdMap<String, i64>, plan: &Plan) -> (Vec<Violation>, Torn) {
     let shard_of = |account: u64| plan.catalog.slots().group_of_key(balance_key(account).as_bytes());
     let report_of = |account: u64| plan.shards[&shard_of(account)].as_ref();
-    let (mut violations, mut torn, mut sums) = (Vec::new(), Torn::default(), BTreeMap::new());
+    let (mut violations, mut torn, mut sums) = (Vec::new(), Torn::default(), OrdMap::new());
     for transfer in transfers {
         let Transfer { number, halves, sent, must_survive, .. } = transfer;
         let (kept, lost): (Vec<_>, Vec<_>) =

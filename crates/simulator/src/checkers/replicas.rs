@@ -3,13 +3,12 @@
 //! snapshot is detected as soon as two replicas differ.
 
 use super::Violation;
-use base::{GroupId, Index, NodeId};
-use std::collections::BTreeMap;
+use base::{GroupId, Index, NodeId, OrdMap};
 
 /// The first digest observed for each group and applied index.
 #[derive(Debug, Default)]
 pub struct Digests {
-    seen: BTreeMap<(GroupId, Index), (u64, NodeId)>,
+    seen: OrdMap<(GroupId, Index), (u64, NodeId)>,
 }
 
 impl Digests {

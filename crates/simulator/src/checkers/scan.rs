@@ -4,7 +4,7 @@
 
 use super::Violation;
 use crate::history::{DbSize, History, Outcome, Scan, WriteOnceKey};
-use std::collections::BTreeSet;
+use base::OrdSet;
 
 /// Checks all scans and all DBSIZE replies.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -21,7 +21,7 @@ fn exists_since(key: &WriteOnceKey, time: u64) -> bool {
 fn check_scan(scan: &Scan, write_once: &[WriteOnceKey]) -> Option<Violation> {
     let name = if scan.is_keys { "KEYS" } else { "SCAN" };
     let when = format!("{name} from {} to {} ns", scan.began, scan.ended);
-    let returned: BTreeSet<u32> = scan.write_once.iter().copied().collect();
+    let returned: OrdSet<u32> = scan.write_once.iter().copied().collect();
     let mut keys = (0..).zip(write_once);
     let missed = keys.find(|(number, key)| exists_since(key, scan.began) && !returned.contains(number));
     if let Some((number, key)) = missed {

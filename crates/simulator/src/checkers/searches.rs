@@ -8,7 +8,7 @@ use super::Violation;
 use crate::history::History;
 use crate::history::searches::{Found, Search, Searches, WRITERS, Write};
 use crate::world::MILLI;
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// Checks every search.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -20,7 +20,7 @@ pub fn check(history: &History) -> Vec<Violation> {
             known[found.version] = known[found.version].min(search.returned);
         }
     }
-    let mut last_found = BTreeMap::new();
+    let mut last_found = OrdMap::new();
     let violation = |search: &Search| {
         let before = last_found.insert(search.client, search.found.clone()).unwrap_or_default();
         let of_writers =

@@ -14,7 +14,8 @@
 
 use super::Violation;
 use crate::history::{History, ListTxn, MicroOp, Status};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use base::{OrdMap, OrdSet};
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 /// A cross-check with an independent implementation.
@@ -33,9 +34,9 @@ pub fn check(history: &History) -> Vec<Violation> {
 struct Checker<'a> {
     txns: &'a [ListTxn],
     /// The transaction that appended each element.
-    writers: BTreeMap<u64, usize>,
+    writers: OrdMap<u64, usize>,
     /// Each list's version order: the longest prefix that any read observed.
-    orders: BTreeMap<usize, Vec<u64>>,
+    orders: OrdMap<usize, Vec<u64>>,
 }
 
 /// The reason why one transaction precedes another.
@@ -51,11 +52,11 @@ enum Dependency {
     Rt,
 }
 
-type Edges = Vec<BTreeMap<usize, Dependency>>;
+type Edges = Vec<OrdMap<usize, Dependency>>;
 
 impl<'a> Checker<'a> {
     fn new(txns: &'a [ListTxn]) -> Result<Self, String> {
-        let mut checker = Self { txns, writers: BTreeMap::new(), orders: BTreeMap::new() };
+        let mut checker = Self { txns, writers: OrdMap::new(), orders: OrdMap::new() };
         for (number, txn) in txns.iter().enumerate() {
             for op in &txn.ops {
                 if let MicroOp::Append { element, .. } = op {
@@ -77,7 +78,7 @@ impl<'a> Checker<'a> {
     /// Checks that one read agrees with all others, and contains only elements that may have been appended.
     fn check_read(&mut self, number: usize, key: usize, seen: &[u64]) -> Result<(), String> {
         let label = |number: usize| describe(number, &self.txns[number]);
-        let mut once = BTreeSet::new();
+        let mut once = OrdSet::new();
         for element in seen {
             if !once.insert(element) {
                 return Err(format!("{} saw element {element} twice in list {key}", label(number)));
@@ -117,8 +118,8 @@ impl<'a> Checker<'a> {
     /// Internal consistency: a read ends with the transaction's own appends, and the other elements don't
     /// change between its reads.
     fn check_internal(&self, number: usize, txn: &ListTxn) -> Result<(), String> {
-        let mut own: BTreeMap<usize, Vec<u64>> = BTreeMap::new();
-        let mut before: BTreeMap<usize, &[u64]> = BTreeMap::new();
+        let mut own: OrdMap<usize, Vec<u64>> = OrdMap::new();
+        let mut before: OrdMap<usize, &[u64]> = OrdMap::new();
         for op in &txn.ops {
             match op {
                 MicroOp::Append { key, element } => own.entry(*key).or_default().push(*element),
@@ -146,7 +147,7 @@ impl<'a> Checker<'a> {
     /// (G1b).
     fn check_intermediate_reads(&self) -> Result<(), String> {
         for (number, txn) in self.txns.iter().enumerate() {
-            let mut last: BTreeMap<usize, u64> = BTreeMap::new();
+            let mut last: OrdMap<usize, u64> = OrdMap::new();
             for op in &txn.ops {
                 let MicroOp::Append { key, element } = op else { continue };
                 let order = self.orders.get(key).map_or(&[][..], Vec::as_slice);
@@ -183,7 +184,7 @@ impl<'a> Checker<'a> {
     /// An append that was acknowledged before a list's last read began is in the list. If one of a
     /// transaction's appends is visible, all are.
     fn check_lost_appends(&self) -> Result<(), String> {
-        let mut read_last: BTreeMap<usize, u64> = BTreeMap::new();
+        let mut read_last: OrdMap<usize, u64> = OrdMap::new();
         for (number, key, _) in reads(self.txns) {
             let since = read_last.entry(key).or_default();
             *since = self.txns[number].called.max(*since);
@@ -225,7 +226,7 @@ impl<'a> Checker<'a> {
     }
 
     fn edges(&self) -> Edges {
-        let mut edges: Edges = vec![BTreeMap::new(); self.txns.len()];
+        let mut edges: Edges = vec![OrdMap::new(); self.txns.len()];
         let mut add = |from: usize, to: usize, dependency: Dependency| {
             if from != to {
                 edges[from].entry(to).or_insert(dependency);
@@ -286,11 +287,11 @@ fn reads(txns: &[ListTxn]) -> impl Iterator<Item = (usize, usize, &[u64])> {
 fn shortest_cycle(edges: &Edges) -> Option<Vec<usize>> {
     // Repeatedly remove transactions without predecessors, which are in no cycle.
     let mut in_degree = vec![0usize; edges.len()];
-    for to in edges.iter().flat_map(BTreeMap::keys) {
+    for to in edges.iter().flat_map(OrdMap::keys) {
         in_degree[*to] += 1;
     }
     let mut free: Vec<usize> = (0..edges.len()).filter(|&number| in_degree[number] == 0).collect();
-    let mut remaining: BTreeSet<usize> = (0..edges.len()).collect();
+    let mut remaining: OrdSet<usize> = (0..edges.len()).collect();
     while let Some(number) = free.pop() {
         remaining.remove(&number);
         for &to in edges[number].keys() {
@@ -304,8 +305,8 @@ fn shortest_cycle(edges: &Edges) -> Option<Vec<usize>> {
     cycles.min_by_key(Vec::len)
 }
 
-fn cycle_through(edges: &Edges, among: &BTreeSet<usize>, start: usize) -> Option<Vec<usize>> {
-    let mut from: BTreeMap<usize, usize> = BTreeMap::new();
+fn cycle_through(edges: &Edges, among: &OrdSet<usize>, start: usize) -> Option<Vec<usize>> {
+    let mut from: OrdMap<usize, usize> = OrdMap::new();
     let mut queue = VecDeque::from([start]);
     while let Some(number) = queue.pop_front() {
         for &to in edges[number].keys().filter(|to| among.contains(to)) {
@@ -317,8 +318,8 @@ fn cycle_through(edges: &Edges, among: &BTreeSet<usize>, start: usize) -> Option
                 cycle.reverse();
                 return Some(cycle);
             }
-            if let std::collections::btree_map::Entry::Vacant(entry) = from.entry(to) {
-                entry.insert(number);
+            if !from.contains_key(&to) {
+                from.insert(to, number);
                 queue.push_back(to);
             }
         }

@@ -8,16 +8,15 @@
 
 use super::Violation;
 use crate::world::Probe;
-use base::{GroupId, Index, Slot};
-use std::collections::BTreeMap;
+use base::{GroupId, Index, OrdMap, Slot};
 
 /// The splits that have been observed.
 #[derive(Debug, Default)]
 pub struct Splits {
     /// The first slot of each child, by parent and child.
-    cuts: BTreeMap<(GroupId, GroupId), Slot>,
+    cuts: OrdMap<(GroupId, GroupId), Slot>,
     /// For each child: the log index of its split, and whether the child has committed a later entry.
-    children: BTreeMap<GroupId, (Index, bool)>,
+    children: OrdMap<GroupId, (Index, bool)>,
 }
 
 impl Splits {

@@ -5,13 +5,13 @@ use super::Violation;
 use crate::history::History;
 use crate::history::stale_reads::{Operation, STALENESS_MS};
 use crate::world::MILLI;
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// Checks each reply's age and order.
 pub fn check(history: &History) -> Vec<Violation> {
     let answered = history.stale_reads.iter().filter_map(|it| Some((it, it.reply?.1)));
     let writes: Vec<&Operation> = history.stale_reads.iter().filter(|it| it.writes).collect();
-    let mut last = BTreeMap::new();
+    let mut last = OrdMap::new();
     let wrong = answered.into_iter().find_map(|(this, value)| {
         if let Some(before) = last.insert((this.connection, this.key), value).filter(|it| *it > value) {
             return Some(format!("{this:?} goes back from {before}"));

@@ -4,9 +4,8 @@
 
 use super::Violation;
 use crate::world::SECOND;
-use base::{GroupId, Index};
+use base::{GroupId, Index, OrdMap};
 use status::json::Report;
-use std::collections::BTreeMap;
 
 /// The time within which every fault is reported. A stalled disk takes longest.
 pub const DETECTION_TIME: u64 = 10 * SECOND;
@@ -15,8 +14,8 @@ pub const DETECTION_TIME: u64 = 10 * SECOND;
 /// `replicas` has each group's last log indexes on the hosts that run and whose disks don't hang.
 pub fn check_redundancy(
     report: &Report,
-    committed: &BTreeMap<GroupId, Index>,
-    replicas: &BTreeMap<GroupId, Vec<Index>>,
+    committed: &OrdMap<GroupId, Index>,
+    replicas: &OrdMap<GroupId, Vec<Index>>,
 ) -> Option<Violation> {
     committed.iter().find_map(|(group, committed)| {
         let whole = replicas.get(group).into_iter().flatten().filter(|last| *last >= committed).count();

@@ -5,12 +5,11 @@ use super::replies::{TIME_STEP_MS, is_out_of_memory, normalize, through_lua};
 use super::{Action, Command, Keys, Request};
 use crate::world::clock::EPOCH_MS;
 use base::database::Database;
-use base::{DatabaseId, Revision, UnixMillis};
+use base::{DatabaseId, OrdSet, Revision, UnixMillis};
 use catalog::memory::EvictionPolicy;
 use command::{Context, Flags, id, scatter};
 use keyspace::Keyspace;
 use resp::{Frame, Protocol, Writer};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The number of seeds that are tried to reproduce a random reply. A round's collections are so small that
@@ -150,13 +149,13 @@ impl Model {
     fn differs_by_expiry(&mut self, index: u32, command: &Command, seen: &Frame) -> bool {
         let id = self.id_of(index);
         let expiring =
-            BTreeSet::from_iter(self.expiring.iter().filter(|it| it.0 == id).map(|it| it.1.to_vec()));
+            OrdSet::from_iter(self.expiring.iter().filter(|it| it.0 == id).map(|it| it.1.to_vec()));
         if expiring.is_empty() {
             return false;
         }
         let all = Command::parse("KEYS *");
         let own = self.run(index, if command.spec.id == id::KEYS { command } else { &all }, 0, false);
-        let lasting = |keys: &Frame| -> BTreeSet<Vec<u8>> {
+        let lasting = |keys: &Frame| -> OrdSet<Vec<u8>> {
             let keys = keys.elements().into_iter().flatten().filter_map(Frame::as_bytes).map(Vec::from);
             keys.filter(|key| !expiring.contains(key)).collect()
         };

@@ -1,22 +1,21 @@
 //! The continuous backup: what its store holds, and when its marks were taken.
 
 use backup::inventory::{Browse, Content, Inventory, Listed, Probe};
-use base::UnixMillis;
+use base::{OrdMap, UnixMillis};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// The history of the continuous backup.
 #[derive(Debug, Default)]
 pub struct Backups {
     /// The stored objects by name, and when each was stored.
-    pub objects: BTreeMap<String, (Bytes, UnixMillis)>,
+    pub objects: OrdMap<String, (Bytes, UnixMillis)>,
     /// When the barrier of each mark was released. That is one instant, unless two nodes have read the same
     /// time from their clocks.
-    pub marks: BTreeMap<UnixMillis, RangeInclusive<u64>>,
+    pub marks: OrdMap<UnixMillis, RangeInclusive<u64>>,
     /// Each time that the catalog has called restorable, with the stored moment that a restore would then
     /// have used. No claims are added after a loss of objects, because the nodes learn of a loss only later.
-    pub claims: BTreeMap<UnixMillis, Option<UnixMillis>>,
+    pub claims: OrdMap<UnixMillis, Option<UnixMillis>>,
     /// Whether the store has lost objects.
     pub has_lost_objects: bool,
 }

@@ -1,7 +1,7 @@
 //! The history of the everyday patterns in an available database.
 
 use super::Outcome;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 
 /// An application of an available database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +58,7 @@ pub struct Patterns {
     /// The writes, in the order in which they were sent.
     pub ops: Vec<PatternOp>,
     /// The items that each pattern has at the end. The limiter's items are its keys without a TTL.
-    pub left: BTreeMap<Pattern, BTreeSet<u64>>,
+    pub left: OrdMap<Pattern, OrdSet<u64>>,
     /// Whether some host's wall clock was wrong at any time.
     pub had_wrong_clock: bool,
 }

@@ -6,7 +6,7 @@ pub struct Users {
     /// For each user's number: whether that user must exist, or `None` if that is unknown.
     pub exist: Vec<Option<bool>>,
     /// The final ACL USERS of each worker.
-    pub listings: std::collections::BTreeMap<usize, Vec<String>>,
+    pub listings: base::OrdMap<usize, Vec<String>>,
 }
 
 /// The name of a user, which is also its password and its only key.

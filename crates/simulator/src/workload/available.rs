@@ -5,8 +5,8 @@
 use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{AvailableAction, AvailableOp, FinalRead, History, Outcome, Reply};
+use base::OrdSet;
 use resp::Frame;
-use std::collections::BTreeSet;
 
 /// The number of workers whose writes are checked individually.
 const CHECKED: usize = 6;
@@ -268,7 +268,7 @@ impl PoolWorkload for Available {
                 let texts = frame.elements().unwrap_or_default().iter();
                 let number = |frame: &Frame| std::str::from_utf8(frame.as_bytes()?).ok()?.parse().ok();
                 history.available.final_reads[worker].members =
-                    texts.map(number).collect::<Option<BTreeSet<u64>>>().filter(|_| !is_error);
+                    texts.map(number).collect::<Option<OrdSet<u64>>>().filter(|_| !is_error);
                 Ok(!is_error)
             }
         }

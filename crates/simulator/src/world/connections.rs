@@ -2,9 +2,10 @@
 
 use super::{Event, MILLI, Program, World};
 use crate::workload::ClientEffect;
+use base::{OrdMap, OrdSet};
 use bytes::Bytes;
 use node::api::{ClientId, Input};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use storage::memory::INJECTED_FAULT;
 
 /// The longest that the driver may take to report a half-closed connection as closed.
@@ -13,15 +14,15 @@ const HALF_CLOSE_MAX: u64 = 6_000 * MILLI;
 /// All client connections.
 #[derive(Debug)]
 pub(super) struct Connections {
-    open: BTreeMap<u64, Connection>,
+    open: OrdMap<u64, Connection>,
     /// Each client's current connection.
     current: Vec<Option<u64>>,
     /// The connections that their clients have closed, with the client of each.
-    closed_by_client: BTreeMap<u64, usize>,
+    closed_by_client: OrdMap<u64, usize>,
     /// The operator's connections, with the replies so far.
-    pub(super) operator: BTreeMap<u64, Vec<u8>>,
+    pub(super) operator: OrdMap<u64, Vec<u8>>,
     /// The operator's connections whose clients don't read their replies.
-    pub(super) stalled: BTreeSet<u64>,
+    pub(super) stalled: OrdSet<u64>,
 }
 
 #[derive(Debug)]
@@ -42,11 +43,11 @@ struct Connection {
 impl Connections {
     pub(super) fn new(clients: usize) -> Self {
         Self {
-            open: BTreeMap::new(),
+            open: OrdMap::new(),
             current: vec![None; clients],
-            closed_by_client: BTreeMap::new(),
-            operator: BTreeMap::new(),
-            stalled: BTreeSet::new(),
+            closed_by_client: OrdMap::new(),
+            operator: OrdMap::new(),
+            stalled: OrdSet::new(),
         }
     }
 

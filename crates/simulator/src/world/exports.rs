@@ -5,8 +5,7 @@ use super::operator::Request;
 use super::{Program, SECOND, World};
 use crate::checkers::Violation;
 use crate::history::exports::Export;
-use base::{GroupId, ReplicaId};
-use std::collections::BTreeSet;
+use base::{GroupId, OrdSet, ReplicaId};
 
 /// How long an export's file is awaited during the faults. `HEALTHY_EXPORT_MAX` applies after them.
 const EXPORT_TIMEOUT: u64 = 3 * SECOND;
@@ -20,7 +19,7 @@ pub(super) struct PendingExport {
     request: Request,
     sent: u64,
     /// All replicas that have existed since the export was requested.
-    replicas: BTreeSet<(GroupId, ReplicaId)>,
+    replicas: OrdSet<(GroupId, ReplicaId)>,
 }
 
 impl<P: Program> World<P> {
@@ -46,8 +45,8 @@ impl<P: Program> World<P> {
         }
     }
 
-    fn running_replicas(&self) -> BTreeSet<(GroupId, ReplicaId)> {
-        let mut all = BTreeSet::new();
+    fn running_replicas(&self) -> OrdSet<(GroupId, ReplicaId)> {
+        let mut all = OrdSet::new();
         for process in self.hosts.iter().filter_map(|host| host.process.as_ref()) {
             process.program.probe(&mut |probe| _ = all.insert((probe.group, probe.replica)));
         }

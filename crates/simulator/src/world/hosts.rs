@@ -10,14 +10,14 @@ use super::grey_faults::GreyState;
 use super::{AvailableDigest, Event, MILLI, Probe, Program, SECOND, Settings, World};
 use crate::checkers::Violation;
 use crate::workload::long_scripts;
-use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng, UnixMillis};
+use base::{GroupId, Index, NodeId, OrdMap, Outbox, ReplicaId, Rng, UnixMillis};
 use node::api::{
     Addresses, ClientId, Config, Effect, Input, Level, LongOperation, LongWork, MigrateOutcome, PeerAddress,
     SystemStats,
 };
 use shard::scripting::ScriptTask;
 use shard::state_machine::WallClock;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use storage::{DiskRequest, OpenError, Options, Recovery, Store};
 
 /// The most turns without input that a process may take in one second.
@@ -104,14 +104,14 @@ pub(super) struct Process<P> {
     /// Effects that a pause holds back.
     held_effects: Vec<Effect>,
     /// The peers that the node wants links to, and their hosts.
-    pub peers: BTreeMap<NodeId, usize>,
+    pub peers: OrdMap<NodeId, usize>,
     /// The removed nodes, whose connections this node rejects.
     pub removed: Vec<NodeId>,
     pub stopping: bool,
     /// The times of the backup marks that the node was confirming after its last turn.
     pub marks: Vec<UnixMillis>,
     /// The states of the node's replicas after its last turn. Most turns change few of them.
-    probes: BTreeMap<GroupId, Probe>,
+    probes: OrdMap<GroupId, Probe>,
 }
 
 impl<P> Host<P> {
@@ -165,7 +165,7 @@ impl<P> Host<P> {
 
 impl<P: Program> World<P> {
     /// The number of terms in which each group has had a leader.
-    pub fn leader_changes(&self) -> BTreeMap<GroupId, usize> {
+    pub fn leader_changes(&self) -> OrdMap<GroupId, usize> {
         self.elections.leader_changes()
     }
 
@@ -295,11 +295,11 @@ impl<P: Program> World<P> {
             disk_queue: Vec::new(),
             batch: None,
             held_effects: Vec::new(),
-            peers: BTreeMap::new(),
+            peers: OrdMap::new(),
             removed: Vec::new(),
             stopping: false,
             marks: Vec::new(),
-            probes: BTreeMap::new(),
+            probes: OrdMap::new(),
         });
         self.read_wall_clock(host, incarnation);
     }
@@ -558,7 +558,7 @@ impl<P: Program> World<P> {
     /// within each source is kept.
     pub(super) fn shuffle_inbox(&mut self, host: usize) {
         let Some(process) = &mut self.hosts[host].process else { return };
-        let mut sources: BTreeMap<(u8, u64), VecDeque<Input>> = BTreeMap::new();
+        let mut sources: OrdMap<(u8, u64), VecDeque<Input>> = OrdMap::new();
         for input in process.inbox.drain(..) {
             sources.entry(source_of(&input)).or_default().push_back(input);
         }
@@ -600,7 +600,7 @@ impl<P: Program> World<P> {
 
     /// Describes the groups whose replicas have different applied indexes.
     pub fn unconverged(&self) -> Vec<String> {
-        let mut applied: BTreeMap<GroupId, Vec<(ReplicaId, Index)>> = BTreeMap::new();
+        let mut applied: OrdMap<GroupId, Vec<(ReplicaId, Index)>> = OrdMap::new();
         for process in self.hosts.iter().filter_map(|host| host.process.as_ref()) {
             process.program.probe(&mut |probe: Probe| {
                 applied.entry(probe.group).or_default().push((probe.replica, probe.applied));

@@ -10,8 +10,7 @@ use crate::workload::REPLY_MAX;
 use ::status::Status;
 use ::status::health::{Assessment, Health, PeerReports};
 use ::status::json::Report;
-use base::{GroupId, Index};
-use std::collections::BTreeMap;
+use base::{GroupId, Index, OrdMap};
 
 /// Enough keys to reach every shard, most of the time.
 const KEYS: u64 = 12;
@@ -22,7 +21,7 @@ pub(super) struct Inspection {
     /// The commands in flight, each with its host and the time at which it was sent.
     requests: Vec<(usize, u64, Request)>,
     /// Each group's commit index at the last inspection.
-    committed: BTreeMap<GroupId, Index>,
+    committed: OrdMap<GroupId, Index>,
     /// The number of verdicts that were checked.
     pub checked: u64,
     /// Whether the index of the searches is about to be dropped.
@@ -105,7 +104,7 @@ impl<P: Program> World<P> {
         let peers = PeerReports { reports, failed: Vec::new() };
         let well =
             peers.reports.iter().find(|report| Assessment::of(report, &peers).health == Health::Healthy);
-        let (mut replicas, mut committed) = (BTreeMap::<GroupId, Vec<Index>>::new(), BTreeMap::new());
+        let (mut replicas, mut committed) = (OrdMap::<GroupId, Vec<Index>>::new(), OrdMap::new());
         for host in
             self.hosts.iter().filter(|host| !host.is_paused() && host.disk_state.hung_until <= self.now)
         {

@@ -3,10 +3,10 @@
 //! duplicate and drop frames, which TCP never does but the protocols must tolerate.
 
 use super::{Event, MILLI, Program, SECOND, Settings, World};
-use base::{NodeId, Rng};
+use base::{NodeId, OrdMap, Rng};
 use bytes::Bytes;
 use node::api::{Input, PeerAddress};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The delay and the bandwidth of a link between zones, in addition to the latency within a rack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -127,7 +127,7 @@ impl<P: Program> World<P> {
             let host = self.hosts.iter().position(|host| host.addresses.peer == peer.address)?;
             Some((peer.node, host))
         };
-        let wanted: BTreeMap<NodeId, usize> =
+        let wanted: OrdMap<NodeId, usize> =
             peers.iter().filter_map(home).filter(|(_, other)| *other != host).collect();
         let others: Vec<usize> = wanted.values().copied().collect();
         if let Some(process) = &mut self.hosts[host].process {

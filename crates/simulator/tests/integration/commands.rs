@@ -1,13 +1,12 @@
 //! The generator covers the command table, and the checker accepts only what a serial order explains.
 
-use base::Rng;
+use base::{OrdSet, Rng};
 use catalog::memory::EvictionPolicy;
 use command::{Scope, Spec};
 use resp::Frame;
 use simulator::checkers::commands::check_round;
 use simulator::commands::{Action, Command, EXCUSED, Generator, Keys, Model, Request, is_drawn};
 use simulator::history::commands::{Call, Outcome, Round};
-use std::collections::BTreeSet;
 
 fn keys() -> Keys {
     Keys { prefix: "k".into(), databases: [1, 2] }
@@ -38,7 +37,7 @@ fn every_command_on_data_is_drawn_or_excused() {
 #[test]
 fn every_drawn_command_sometimes_succeeds() {
     let drawn = all_commands().filter(|it| is_drawn(it) && it.scope != Scope::Script);
-    let mut left: BTreeSet<_> = drawn.map(|it| it.name).collect();
+    let mut left: OrdSet<_> = drawn.map(|it| it.name).collect();
     for seed in 0..3_000 {
         let mut generator = Generator::new(Rng::new(seed), keys(), |_| true);
         let mut model = Model::new(&keys(), None);
@@ -49,7 +48,7 @@ fn every_drawn_command_sometimes_succeeds() {
             }
         }
     }
-    assert_eq!(left, BTreeSet::new());
+    assert_eq!(left, OrdSet::new());
 }
 
 /// A call by its own worker, which takes five units of time.

@@ -3,13 +3,13 @@
 //! only if its disk does.
 
 use base::{
-    Core, Duration, Entry, GroupId, Index, NodeId, Outbox, Payload, ReplicaId, Term, Time, UnixMillis,
+    Core, Duration, Entry, GroupId, Index, NodeId, OrdMap, Outbox, Payload, ReplicaId, Term, Time, UnixMillis,
 };
 use bytes::Bytes;
 use node::api::{ClientId, Config, Effect, Input, JoinReply, PeerAddress};
 use resp::{Limits, Progress, Reader};
 use simulator::world::{AvailableDigest, Probe, Program};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use storage::{DiskCompletion, DiskRequest, Durability, Identity, Op, Recovery, Token};
 
 const PRIMARY: NodeId = NodeId(1);
@@ -20,14 +20,14 @@ const TIMEOUT: Duration = Duration::from_millis(4_000);
 pub struct Toy {
     me: NodeId,
     cluster: u128,
-    data: BTreeMap<Vec<u8>, Vec<u8>>,
+    data: OrdMap<Vec<u8>, Vec<u8>>,
     applied: u64,
     durable: u64,
     entries: Vec<Entry>,
     /// Replies that wait for the disk, each with the index that must be durable first.
     unsynced: VecDeque<(u64, Requester, Vec<u8>)>,
-    clients: BTreeMap<ClientId, Client>,
-    forwarded: BTreeMap<u64, (ClientId, Time)>,
+    clients: OrdMap<ClientId, Client>,
+    forwarded: OrdMap<u64, (ClientId, Time)>,
     next: u64,
     linked: bool,
     peers: Vec<PeerAddress>,
@@ -246,13 +246,13 @@ impl Program for Toy {
         let mut toy = Self {
             me: identity.node,
             cluster: identity.cluster,
-            data: BTreeMap::new(),
+            data: OrdMap::new(),
             applied: 0,
             durable: 0,
             entries: Vec::new(),
             unsynced: VecDeque::new(),
-            clients: BTreeMap::new(),
-            forwarded: BTreeMap::new(),
+            clients: OrdMap::new(),
+            forwarded: OrdMap::new(),
             // A reply to an earlier incarnation must not match a request of this one.
             next: identity.incarnation << 32,
             linked: false,

@@ -10,11 +10,10 @@
 
 use crate::format::{node_name, shards, split_address};
 use crate::model::{GroupStatus, NodeStatus, Status};
-use base::{NodeId, Rng};
+use base::{NodeId, OrdSet, Rng};
 use catalog::digest::fnv1a;
 use catalog::settings::failover::ClusterEmulation;
 use resp::Writer;
-use std::collections::BTreeSet;
 
 /// The cluster as one client sees it. Every node gives a client the same map, as far as the nodes' views
 /// agree.
@@ -38,7 +37,7 @@ impl<'a> ClusterMap<'a> {
 
     /// The number of nodes that have slots.
     pub(super) fn master_count(&self) -> usize {
-        BTreeSet::from_iter(shards(self.status).filter_map(|shard| Some(self.master_of(shard)?.id))).len()
+        OrdSet::from_iter(shards(self.status).filter_map(|shard| Some(self.master_of(shard)?.id))).len()
     }
 
     /// Writes the reply to CLUSTER SLOTS.
@@ -187,7 +186,7 @@ impl<'a> ClusterMap<'a> {
 /// hashing spreads the hosts over such nodes, and moves a host only when its own master drops out or a new
 /// node wins the host.
 fn master_for<'a>(status: &'a Status, client_host: &str) -> Option<&'a NodeStatus> {
-    let leaders = BTreeSet::from_iter(shards(status).filter_map(|shard| shard.leader));
+    let leaders = OrdSet::from_iter(shards(status).filter_map(|shard| shard.leader));
     let host = fnv1a(0, client_host.as_bytes());
     status.nodes.iter().min_by_key(|node| {
         let as_stand_in = (!leaders.contains(&node.id)).then(|| stand_in_rank(status, node));

@@ -6,11 +6,10 @@
 use super::links::Links;
 use super::{Health, spare_voters, subject};
 use crate::json::{Group, Node, Report};
-use base::NodeId;
 use base::text::{agreeing, plural};
+use base::{NodeId, OrdSet};
 use env::faults::Fault;
 use env::peer::{cap_warning, database_warning, disk_warning, refusal_warning};
-use std::collections::BTreeSet;
 
 /// How many reasons and changes of another node are shown; querying that node shows them all.
 const REASONS_MAX: usize = 3;
@@ -248,7 +247,7 @@ impl<'a> Examination<'a> {
             self.add(Problem::NotReady(*id), &format!("node {id} doesn't serve clients"));
         }
         reports.sort_by_key(|report| report.uptime_ms);
-        let described = BTreeSet::from_iter(self.findings.iter().map(|finding| finding.text.clone()));
+        let described = OrdSet::from_iter(self.findings.iter().map(|finding| finding.text.clone()));
         for report in reports.into_iter().filter(|report| !report.ready || !report.not_ready.is_empty()) {
             let reasons = match &report.not_ready[..] {
                 [] => vec!["the node isn't ready".into()],
@@ -279,14 +278,13 @@ impl<'a> Examination<'a> {
     /// Names the nodes and the databases that refuse writes.
     fn refusals(&self) -> Vec<Finding> {
         let those = |is_meant: fn(&&Node) -> bool| {
-            Vec::from_iter(BTreeSet::from_iter(self.nodes().filter(is_meant).map(|node| node.id)))
+            Vec::from_iter(OrdSet::from_iter(self.nodes().filter(is_meant).map(|node| node.id)))
         };
         let full = those(|it| it.refusing_writes && !it.memory_full && it.full_databases.is_empty());
         let nodes = subject(&full, "is", "are").map(|it| refusal_warning(&it));
         let capped = those(|it| it.memory_full).into_iter().map(|node| cap_warning(NodeId(node)));
-        let databases = BTreeSet::from_iter(
-            self.nodes().flat_map(|it| &it.full_databases).map(|it| database_warning(it)),
-        );
+        let databases =
+            OrdSet::from_iter(self.nodes().flat_map(|it| &it.full_databases).map(|it| database_warning(it)));
         let problem = Problem::MemoryFull(those(|it| it.refusing_writes || it.memory_full));
         let texts = nodes.into_iter().chain(capped).chain(databases);
         texts.map(|text| Finding { problem: problem.clone(), text }).collect()

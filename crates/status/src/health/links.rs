@@ -1,21 +1,21 @@
 //! Which members run and which members reach each other, by the reports of both ends of each link.
 
 use crate::json::Report;
-use std::collections::{BTreeMap, BTreeSet};
+use base::{OrdMap, OrdSet};
 
 /// The links between the members that one node knows.
 pub(super) struct Links {
     /// The members that have reported, or that are in contact with a member that has reported.
-    running: BTreeSet<u32>,
+    running: OrdSet<u32>,
     /// Whether a link works, by its ends in ascending order. A link is absent if neither end has reported.
-    works: BTreeMap<(u32, u32), bool>,
+    works: OrdMap<(u32, u32), bool>,
 }
 
 impl Links {
     /// The links between the members that `asked` lists, by all `reports`.
     pub(super) fn of(asked: &Report, reports: &[&Report]) -> Self {
-        let members = BTreeSet::from_iter(asked.nodes.iter().map(|node| node.id));
-        let mut links = Self { running: BTreeSet::new(), works: BTreeMap::new() };
+        let members = OrdSet::from_iter(asked.nodes.iter().map(|node| node.id));
+        let mut links = Self { running: OrdSet::new(), works: OrdMap::new() };
         for report in reports.iter().filter(|report| members.contains(&report.node)) {
             links.running.insert(report.node);
             for peer in report.nodes.iter().filter(|peer| !peer.me && members.contains(&peer.id)) {

@@ -1,9 +1,8 @@
 //! Basic behaviour: recovery of writes, segment recycling, and directory locking.
 
 use crate::common::*;
-use base::{GroupId, Index, NodeId, Rng, Term};
+use base::{GroupId, Index, NodeId, OrdMap, Rng, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::{
     DiskCompletion, DiskRequest, Durability, Failure, Identity, Op, OpenError, Options, ReadError,
@@ -242,7 +241,7 @@ fn a_random_history_is_recovered_after_every_restart() {
     for seed in 0..40 {
         let mut rng = Rng::new(seed);
         let disk = MemoryDisk::new("data");
-        let mut model: BTreeMap<GroupId, storage::RecoveredGroup> = BTreeMap::new();
+        let mut model: OrdMap<GroupId, storage::RecoveredGroup> = OrdMap::new();
         let mut serial = 0;
         for _ in 0..12 {
             let (mut store, recovery) = open(&disk);

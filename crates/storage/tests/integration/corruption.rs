@@ -3,15 +3,14 @@
 //! vote.
 
 use crate::common::*;
-use base::{GroupId, Index, NodeId, Term};
+use base::{GroupId, Index, NodeId, OrdMap, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::{
     Disk, DiskFile, Identity, Op, OpenError, ReadError, RecoveredGroup, Recovery, Store, UncertainTail, check,
 };
 
-type Model = BTreeMap<GroupId, RecoveredGroup>;
+type Model = OrdMap<GroupId, RecoveredGroup>;
 
 /// A log over several segments: two busy groups, an idle one, one with a snapshot.
 fn history() -> (MemoryDisk, Model) {
@@ -342,7 +341,7 @@ fn entries_after_an_atomic_marker_are_recovered_all_or_none() {
     let name = disk.names().into_iter().find(|name| name.starts_with("log-")).unwrap();
     let content = disk.content(&name).unwrap();
     let first = content.windows(6).position(|bytes| bytes == b"a part").unwrap();
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = base::OrdSet::new();
     for offset in first..first + 600 {
         let copy = disk.duplicate("copy");
         copy.corrupt(&name, offset as u64, 1);

@@ -2,13 +2,12 @@
 //! at most a prefix of the write in flight.
 
 use crate::common::*;
-use base::{Entry, GroupId, Index, NodeId, Rng, Term};
+use base::{Entry, GroupId, Index, NodeId, OrdMap, Rng, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::{Disk, DiskFile, Identity, Op, Options, RecoveredGroup, Recovery, Store, WriteError};
 
-type Model = BTreeMap<GroupId, RecoveredGroup>;
+type Model = OrdMap<GroupId, RecoveredGroup>;
 
 /// The allowed recovery results: the model after each prefix of the in-flight ops.
 struct Expected {

@@ -2,8 +2,7 @@
 //! freed.
 
 use crate::common::*;
-use base::{Index, Rng, Term};
-use std::collections::BTreeMap;
+use base::{Index, OrdMap, Rng, Term};
 use storage::memory::MemoryDisk;
 use storage::{
     DiskCompletion, DiskRequest, Durability, Failure, OpenError, Options, SnapshotId, Store, Token,
@@ -121,7 +120,7 @@ fn random_histories_survive_a_disk_that_fills_up_and_is_freed() {
     let mut rejected = 0;
     for seed in 0..60 {
         let (mut rng, disk) = (Rng::new(seed), MemoryDisk::new("data"));
-        let (mut model, mut serial) = (BTreeMap::new(), 0);
+        let (mut model, mut serial) = (OrdMap::new(), 0);
         let (mut store, _) = open(&disk);
         for round in 0..150 {
             match round % 50 {

@@ -1,9 +1,8 @@
 //! Mirroring: every write is on all directories, or the stale ones are reported as degraded.
 
 use crate::common::*;
-use base::{Index, NodeId, Rng, Term};
+use base::{Index, NodeId, OrdMap, Rng, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::reader::Reader;
 use storage::{
@@ -19,7 +18,7 @@ fn identity(cluster: u128) -> Op {
     Op::Identity(Identity { cluster, node: NodeId(1), incarnation: 1, settings: Bytes::new() })
 }
 
-fn files(disk: &MemoryDisk) -> BTreeMap<String, Option<Vec<u8>>> {
+fn files(disk: &MemoryDisk) -> OrdMap<String, Option<Vec<u8>>> {
     let log = |name: &String| name.starts_with("log-") || name.starts_with("snapshot-");
     disk.names().into_iter().filter(log).map(|name| (name.clone(), disk.content(&name))).collect()
 }
@@ -33,7 +32,7 @@ fn trust(disk: &MemoryDisk) -> Result<(Store<MemoryDisk>, Recovery), OpenError> 
 fn mirrors_hold_the_same_bytes() {
     let disks = pair();
     let (mut store, _) = open_all(&disks);
-    let (mut model, mut serial, mut rng) = (BTreeMap::new(), 0, Rng::new(4));
+    let (mut model, mut serial, mut rng) = (OrdMap::new(), 0, Rng::new(4));
     for _ in 0..100 {
         let ops = random_ops(&mut rng, &mut model, &mut serial);
         assert!(store.write(&ops).unwrap().degraded.is_empty());
@@ -181,7 +180,7 @@ fn a_mirror_may_fail_at_any_moment_and_nothing_acknowledged_is_lost() {
     for seed in 0..30 {
         for nth in 1..20 {
             let (disks, mut rng) = (pair(), Rng::new(seed));
-            let (mut model, mut serial) = (BTreeMap::new(), 0);
+            let (mut model, mut serial) = (OrdMap::new(), 0);
             let (mut store, _) = open_all(&disks);
             for round in 0..20 {
                 if round == 10 {

@@ -2,12 +2,11 @@
 //! since the last sync, and never affects synced data.
 
 use crate::common::*;
-use base::{GroupId, Rng};
-use std::collections::BTreeMap;
+use base::{GroupId, OrdMap, Rng};
 use storage::memory::MemoryDisk;
 use storage::{DiskCompletion, DiskRequest, Durability, Op, RecoveredGroup, Store, Token};
 
-type Model = BTreeMap<GroupId, RecoveredGroup>;
+type Model = OrdMap<GroupId, RecoveredGroup>;
 
 /// The group whose entries needn't be synced.
 const UNSYNCED: GroupId = GroupId(9);

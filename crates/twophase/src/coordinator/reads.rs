@@ -17,8 +17,7 @@
 use super::{BeginOptions, Coordinator, Effect, Outcome, Part, Timer};
 use crate::ids::ReadId;
 use crate::message::{Progress, Rejection, RequestBody};
-use alloc::collections::BTreeMap;
-use base::{Duration, GroupId, Outbox, Time};
+use base::{Duration, GroupId, OrdMap, Outbox, Time};
 use bytes::Bytes;
 
 /// The backoff after an attempt that timed out on locks, which lets transactions and single-shard writes take
@@ -46,7 +45,7 @@ const SILENT_INTERVALS_MAX: u32 = 10;
 pub(super) struct PendingRead {
     /// The current attempt.
     read: ReadId,
-    parts: BTreeMap<GroupId, Part>,
+    parts: OrdMap<GroupId, Part>,
     deadline: Time,
     /// The time until which the current attempt's deferred results are awaited, even past `deadline`.
     loading_until: Time,
@@ -59,7 +58,7 @@ pub(super) struct PendingRead {
     /// The send time of the current attempt.
     sent: Time,
     can_validate: bool,
-    replies: BTreeMap<GroupId, Window>,
+    replies: OrdMap<GroupId, Window>,
     /// Whether all shards have replied, and their windows are released.
     is_released: bool,
     was_refused: bool,
@@ -97,7 +96,7 @@ impl Coordinator {
         &mut self,
         now: Time,
         ticket: u64,
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         (tries, can_validate): (u32, bool),
         deadline: Time,
         out: &mut Outbox<Effect>,
@@ -106,10 +105,10 @@ impl Coordinator {
             return out.push(Effect::Done { ticket, outcome: Outcome::TooLarge(limit) });
         }
         if parts.is_empty() {
-            return out.push(Effect::Done { ticket, outcome: Outcome::Done(BTreeMap::new()) });
+            return out.push(Effect::Done { ticket, outcome: Outcome::Done(OrdMap::new()) });
         }
         let read = ReadId { session: self.config.session, sequence: self.next_sequence() };
-        let (replies, fallback_at) = (BTreeMap::new(), now + deadline.since(now) / 2);
+        let (replies, fallback_at) = (OrdMap::new(), now + deadline.since(now) / 2);
         let pending = PendingRead {
             read,
             parts,

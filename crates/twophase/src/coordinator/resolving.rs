@@ -4,14 +4,13 @@ use super::{Coordinator, Effect, Timer};
 use crate::ids::{Participants, TxId};
 use crate::message::RequestBody;
 use crate::operation::Decision;
-use alloc::collections::BTreeSet;
-use base::{GroupId, Outbox, Time};
+use base::{GroupId, OrdSet, Outbox, Time};
 
 /// An outcome being delivered.
 #[derive(Debug)]
 pub(super) struct Resolving {
     participants: Participants,
-    missing: BTreeSet<GroupId>,
+    missing: OrdSet<GroupId>,
     decision: Decision,
     /// True if the coordinator has all results, so the shards needn't keep theirs.
     has_results: bool,

@@ -12,9 +12,8 @@ use crate::locks::{Lock, Mode};
 use crate::message::{Rejection, RequestBody};
 use crate::operation::{Check, Decision, Prepare};
 use crate::table::{AbortReason, TxnStatus};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{Duration, GroupId, Outbox, Time};
+use base::{Duration, GroupId, OrdMap, OrdSet, Outbox, Time};
 use bytes::Bytes;
 
 /// The maximum age of a timestamp inherited from a freeze. The limit is lower if the shards would otherwise
@@ -46,7 +45,7 @@ pub(super) struct Transaction {
     /// The current attempt.
     id: TxId,
     participants: Participants,
-    parts: BTreeMap<GroupId, Part>,
+    parts: OrdMap<GroupId, Part>,
     began_at: Time,
     deadline: Time,
     /// From this time on, the coordinator sends `TryAbort` to force an outcome.
@@ -54,11 +53,11 @@ pub(super) struct Transaction {
     /// The next timer.
     next: Time,
     /// The results of the shards that have prepared.
-    results: BTreeMap<GroupId, Bytes>,
+    results: OrdMap<GroupId, Bytes>,
     /// The shards that rejected the Prepare without logging it.
-    rejected: BTreeSet<GroupId>,
+    rejected: OrdSet<GroupId>,
     /// The shards that replied `Forgotten`.
-    forgotten: BTreeSet<GroupId>,
+    forgotten: OrdSet<GroupId>,
     /// Incremented on each `Forgotten`, to recognize replies to earlier requests.
     round: u64,
     /// Some participant has reported the commit.
@@ -95,7 +94,7 @@ impl Coordinator {
         &mut self,
         now: Time,
         ticket: u64,
-        parts: BTreeMap<GroupId, Part>,
+        parts: OrdMap<GroupId, Part>,
         BeginOptions { deadline, age, persistent }: BeginOptions,
         out: &mut Outbox<Effect>,
     ) {
@@ -103,7 +102,7 @@ impl Coordinator {
             return out.push(Effect::Done { ticket, outcome: Outcome::TooLarge(limit) });
         }
         let Some(participants) = Participants::new(parts.keys().copied()) else {
-            return out.push(Effect::Done { ticket, outcome: Outcome::Done(BTreeMap::new()) });
+            return out.push(Effect::Done { ticket, outcome: Outcome::Done(OrdMap::new()) });
         };
         self.counters.begun += 1;
         let id = self.next_id(now, persistent);
@@ -121,9 +120,9 @@ impl Coordinator {
             deadline,
             abort_at: deadline - abort_margin,
             next: now,
-            results: BTreeMap::new(),
-            rejected: BTreeSet::new(),
-            forgotten: BTreeSet::new(),
+            results: OrdMap::new(),
+            rejected: OrdSet::new(),
+            forgotten: OrdSet::new(),
             round: 0,
             committed: false,
             backoff: Duration::ZERO,
@@ -157,7 +156,7 @@ impl Coordinator {
         &mut self,
         now: Time,
         ticket: u64,
-        successor: &mut BTreeMap<GroupId, Part>,
+        successor: &mut OrdMap<GroupId, Part>,
         out: &mut Outbox<Effect>,
     ) {
         if let Some(transaction) = self.transactions.get_mut(&ticket) {

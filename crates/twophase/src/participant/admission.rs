@@ -16,9 +16,8 @@ use crate::locks::{LockTable, Locks, Mode};
 use crate::message::{Rejection, Requester};
 use crate::operation::{Check, Decision, Operation, Prepare};
 use crate::table::{TxnStatus, TxnTable};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{DatabaseId, Outbox, Time};
+use base::{DatabaseId, OrdMap, OrdSet, Outbox, Time};
 
 /// The most locks of blocked writes that are remembered: every Prepare is compared with them.
 const BLOCKED_WRITES_MAX: usize = 64;
@@ -33,9 +32,9 @@ const WAITS_MAX: u32 = 3;
 /// Prepares that wait for locks.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    waiting: BTreeMap<TxId, Waiting>,
+    waiting: OrdMap<TxId, Waiting>,
     wanted: LockTable<TxId>,
-    timeouts: BTreeSet<(Time, TxId)>,
+    timeouts: OrdSet<(Time, TxId)>,
     /// The locks that single-shard writes wait for, as sets of one lock each.
     blocked_writes: Vec<Locks>,
 }

@@ -14,23 +14,22 @@ use crate::ids::ReadId;
 use crate::locks::{LockTable, Locks, Mode};
 use crate::message::{Rejection, ReplyBody, Requester};
 use crate::table::TxnTable;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{Acknowledgement, DatabaseId, Outbox, Time, UnixMillis};
+use base::{Acknowledgement, DatabaseId, OrdMap, OrdSet, Outbox, Time, UnixMillis};
 use bytes::Bytes;
 
 /// Waiting reads and open windows.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    reads: BTreeMap<ReadId, PendingRead>,
+    reads: OrdMap<ReadId, PendingRead>,
     /// The locks requested by waiting reads.
     wanted: LockTable<ReadId>,
     locked: LockTable<ReadId>,
     /// The locks of single-shard writes blocked by windows. No new window opens on them, or overlapping
     /// readers would starve the write.
     blocked_writes: Vec<Locks>,
-    by_token: BTreeMap<u64, ReadId>,
-    ends: BTreeSet<(Time, ReadId)>,
+    by_token: OrdMap<u64, ReadId>,
+    ends: OrdSet<(Time, ReadId)>,
     next_token: u64,
 }
 

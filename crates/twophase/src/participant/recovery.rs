@@ -13,8 +13,7 @@ use crate::ids::{PendingTxn, TxId};
 use crate::message::{RequestBody, Requester};
 use crate::operation::{Decision, Operation};
 use crate::table::{TxnStatus, TxnTable};
-use alloc::collections::BTreeSet;
-use base::{GroupId, Outbox, Time};
+use base::{GroupId, OrdSet, Outbox, Time};
 
 /// The number of participants that begin a recovery without delay.
 const FIRST_RECOVERERS: usize = 4;
@@ -31,9 +30,9 @@ pub(super) struct PreparedTxn {
     next: Time,
     is_queried: bool,
     /// The other shards that reported `Prepared`.
-    prepared_at: BTreeSet<GroupId>,
+    prepared_at: OrdSet<GroupId>,
     /// The other shards that reported `Waiting`.
-    waits_at: BTreeSet<GroupId>,
+    waits_at: OrdSet<GroupId>,
 }
 
 impl Participant {
@@ -60,8 +59,8 @@ impl Participant {
             is_long: false,
             next,
             is_queried: false,
-            prepared_at: BTreeSet::new(),
-            waits_at: BTreeSet::new(),
+            prepared_at: OrdSet::new(),
+            waits_at: OrdSet::new(),
         };
         self.prepared.insert(id, txn);
         self.timers.insert((next, id));
@@ -164,7 +163,7 @@ impl Participant {
             return;
         }
         base::mark!("recovery_concludes");
-        self.resolving.insert(id, BTreeSet::from([Requester::Shard(self.config.group)]));
+        self.resolving.insert(id, OrdSet::from([Requester::Shard(self.config.group)]));
         self.freed = true;
         for other in self.others(&participants) {
             let participants = participants.clone();

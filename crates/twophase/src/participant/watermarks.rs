@@ -10,19 +10,18 @@ use crate::ids::Timestamp;
 use crate::message::{ReplyBody, RequestBody, Requester};
 use crate::operation::Operation;
 use crate::table::TxnTable;
-use alloc::collections::{BTreeMap, BTreeSet};
-use base::{GroupId, Outbox, Time};
+use base::{GroupId, OrdMap, OrdSet, Outbox, Time};
 
 /// The leader's garbage collection state.
 #[derive(Debug, Default)]
 pub(super) struct Watermarks {
     /// Lower bounds of other shards' low watermarks.
-    known: BTreeMap<GroupId, Timestamp>,
+    known: OrdMap<GroupId, Timestamp>,
     /// The next garbage collection.
     next: Option<Time>,
     advancing: bool,
     /// The requesters waiting for the new low watermark.
-    requesters: BTreeSet<Requester>,
+    requesters: OrdSet<Requester>,
     /// The highest watermark that `requesters` have asked for.
     wanted: Timestamp,
     /// The time since which an unconfirmed commit has blocked garbage collection.
@@ -77,7 +76,7 @@ impl Participant {
         }
         self.watermarks.next = Some(now + self.config.gc_every);
         let low = self.horizon(now);
-        let mut requests: BTreeMap<GroupId, Timestamp> = BTreeMap::new();
+        let mut requests: OrdMap<GroupId, Timestamp> = OrdMap::new();
         let (mut gc, mut all_passed) = (table.low_watermark(), true);
         // The clock may have gone back since the low watermark was raised.
         let limit = self.gc_limit(now, table, low.max(table.low_watermark()));

@@ -4,7 +4,7 @@
 use super::{AbortReason, Record, State, TxnTable};
 use crate::ids::{Participants, Timestamp, TxId};
 use crate::locks::{LockTable, Locks};
-use alloc::collections::BTreeMap;
+use base::OrdMap;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 
@@ -38,7 +38,7 @@ impl<U: Decode> Decode for TxnTable<U> {
         if gc_watermark > low_watermark {
             return Err(DecodeError::Invalid("a transaction table's watermarks"));
         }
-        let (mut records, mut locks, mut prepared) = (BTreeMap::new(), LockTable::default(), 0);
+        let (mut records, mut locks, mut prepared) = (OrdMap::new(), LockTable::default(), 0);
         for _ in 0..from.u32()? {
             let id = TxId::decode(from)?;
             let participants = Participants::decode(from)?;

@@ -2,7 +2,7 @@
 //! crashes.
 
 use crate::harness::chaos::chaos;
-use std::collections::BTreeMap;
+use base::OrdMap;
 use twophase::Outcome;
 use twophase::bugs::Bugs;
 
@@ -19,7 +19,7 @@ fn transactions_are_atomic_and_serializable_under_chaos() {
         "tried_again",
     ]
     .map(base::marks::expect);
-    let mut outcomes: BTreeMap<&str, u32> = BTreeMap::new();
+    let mut outcomes: OrdMap<&str, u32> = OrdMap::new();
     for seed in 0..400 {
         let mut world = chaos(seed, Bugs::default());
         world.drain_and_check();

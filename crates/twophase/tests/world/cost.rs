@@ -2,8 +2,7 @@
 
 use crate::harness::store::{Action, key};
 use crate::harness::{Sent, World, ms, shard};
-use base::NodeId;
-use std::collections::BTreeMap;
+use base::{NodeId, OrdMap};
 use twophase::coordinator::Input;
 use twophase::{Operation, Outcome, RequestBody};
 
@@ -113,7 +112,7 @@ fn idle_shard_sends_nothing() {
 /// and the longest latency.
 fn throughput(clients: u64, hot: bool) -> (usize, u64) {
     let mut world = World::new(6, 2, 2);
-    let mut running: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut running: OrdMap<u64, u64> = OrdMap::new();
     let (mut value, mut done, mut longest) = (0, 0, 0);
     let end = world.now + ms(10_000);
     for client in 0..clients {
@@ -135,7 +134,7 @@ fn throughput(clients: u64, hot: bool) -> (usize, u64) {
     (done, longest)
 }
 
-fn start(world: &mut World, running: &mut BTreeMap<u64, u64>, client: u64, value: &mut u64, hot: bool) {
+fn start(world: &mut World, running: &mut OrdMap<u64, u64>, client: u64, value: &mut u64, hot: bool) {
     *value += 1;
     let name = if hot { key("hot") } else { key(&format!("own{client}")) };
     let coordinator = 1 + (client % 2) as u32;

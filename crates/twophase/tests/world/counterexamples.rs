@@ -3,8 +3,7 @@
 
 use crate::harness::store::{Action, DB, Step, key};
 use crate::harness::{Sent, World, ms, shard};
-use base::{NodeId, SessionId};
-use std::collections::BTreeMap;
+use base::{NodeId, OrdMap, SessionId};
 use twophase::bugs::Bugs;
 use twophase::{
     CoordinatorConfig, Decision, Mode, Operation, Outcome, ParticipantConfig, Participants, Progress,
@@ -71,12 +70,12 @@ fn votes_to(coordinator: u32) -> impl Fn(&Sent) -> bool {
 /// reaches A later.
 fn rejection_with_duplicate(world: &mut World) {
     world.hold(prepare_to(1, 1));
-    let first = world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+    let first = world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
     world.run(ms(10));
     // A younger transaction takes the lock on A, and its outcome is delayed.
     world.hold(outcomes_of(2));
     world.hold(outcomes_of(1));
-    let second = world.begin(2, BTreeMap::from([(shard(1), append("x", 2)), (shard(3), append("z", 2))]));
+    let second = world.begin(2, OrdMap::from([(shard(1), append("x", 2)), (shard(3), append("z", 2))]));
     world.run(ms(20));
     assert!(matches!(world.outcome(second), Some(Outcome::Done(_))));
     // The duplicate arrives before the coordinator's reaction to the rejection.
@@ -107,7 +106,7 @@ fn unlogged_rejection_is_not_an_abort() {
 /// queries.
 fn absent_after_forgetting(world: &mut World) {
     world.hold(votes_to(1));
-    let client = world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+    let client = world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
     world.run(ms(2_000));
     assert!(world.shards.values().all(|shard| shard.table.is_empty()), "it is forgotten");
     world.run(ms(2_000));
@@ -135,7 +134,7 @@ fn a_stale_vote_after_forgotten(world: &mut World) {
         }
     };
     world.hold(forgotten(2));
-    world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+    world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
     world.run(ms(2_000));
     let stale = world.take_back(|sent| matches!(sent, Sent::Reply(_, reply) if reply.from == shard(2)));
     world.deliver(stale.expect("a vote is held back"));
@@ -188,8 +187,8 @@ fn locks_in_memory_vanish(world: &mut World) {
     let changed = world.single_shard(shard(1), append("a", 2));
     world.run(ms(20));
     assert!(world.outcome(changed).is_some());
-    let ops = BTreeMap::from([(shard(1), append("a", 3)), (shard(2), append("b", 3))]);
-    let renamed = world.begin_checked(1, ops, BTreeMap::from([((shard(1), key("a")), seen)]));
+    let ops = OrdMap::from([(shard(1), append("a", 3)), (shard(2), append("b", 3))]);
+    let renamed = world.begin_checked(1, ops, OrdMap::from([((shard(1), key("a")), seen)]));
     world.run(ms(100));
     if world.bugs == Bugs::default() {
         assert_eq!(world.outcome(renamed), Some(&Outcome::Conflict));
@@ -211,7 +210,7 @@ fn in_flight(world: &mut World) {
     world.shards.get_mut(&shard(1)).expect("it is there").commit_delay = ms(20);
     world.hold(|sent| matches!(sent, Sent::Request(to, Request { body: RequestBody::Read { .. }, .. }) if *to == shard(2)));
     let first = world.single_shard(shard(1), append("x", 1));
-    let reader = world.read(1, BTreeMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
+    let reader = world.read(1, OrdMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
     world.run_until("the change is acknowledged", ms(100), |world| world.outcome(first).is_some());
     world.run(ms(1));
     let second = world.single_shard(shard(2), append("y", 2));
@@ -238,7 +237,7 @@ fn is_deferred_result(sent: &Sent) -> bool {
 fn overtaken_result(world: &mut World) {
     world.deferred = 1000;
     world.hold(is_deferred_result);
-    let reader = world.read(1, BTreeMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
+    let reader = world.read(1, OrdMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
     world.run(ms(400));
     for (group, key, value) in [(2, "y", 1), (1, "x", 2)] {
         let writer = world.single_shard(shard(group), append(key, value));
@@ -273,7 +272,7 @@ fn reopened_window(world: &mut World) {
     let is_request = |sent: &Sent, group| matches!(sent, Sent::Request(to, Request { body: RequestBody::Read { .. }, .. }) if *to == shard(group));
     world.unleased = 1000;
     world.hold(move |sent| is_request(sent, 2));
-    let reader = world.read(1, BTreeMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
+    let reader = world.read(1, OrdMap::from([(shard(1), read("x")), (shard(2), read("y"))]));
     world.run(ms(120));
     for (group, key, value) in [(1, "x", 1), (2, "y", 2)] {
         let writer = world.single_shard(shard(group), append(key, value));
@@ -306,7 +305,7 @@ fn aborted_transaction_leaves_no_phantom_keys() {
         world.hold(prepare_to(2, 1));
         world.hold(outcomes_of(1));
         let rejected = vec![Action::Reject];
-        let client = world.begin(1, BTreeMap::from([(shard(1), append("new", 1)), (shard(2), rejected)]));
+        let client = world.begin(1, OrdMap::from([(shard(1), append("new", 1)), (shard(2), rejected)]));
         world.run(ms(20));
         let prepared = &world.shards[&shard(1)];
         assert_eq!(prepared.store.lists.len(), 1, "it is executed");
@@ -328,9 +327,9 @@ fn aborted_transaction_emits_no_notifications() {
     holds(|world| {
         world.hold(outcomes_of(1));
         let rejected = vec![Action::Reject];
-        world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), rejected)]));
+        world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), rejected)]));
         world.run(ms(20));
-        world.begin(1, BTreeMap::from([(shard(1), append("y", 2)), (shard(2), append("y", 2))]));
+        world.begin(1, OrdMap::from([(shard(1), append("y", 2)), (shard(2), append("y", 2))]));
         world.run(ms(20));
         assert_eq!(world.shards[&shard(1)].store.notified, [] as [u64; 0], "the outcome isn't known here");
         world.release();
@@ -346,10 +345,10 @@ fn waiters_do_not_abort_the_lock_holder() {
     holds(|world| {
         // The first transaction holds B's key and waits for C.
         world.hold(prepare_to(3, 2));
-        let slow = world.begin(2, BTreeMap::from([(shard(2), append("hot", 1)), (shard(3), append("z", 1))]));
+        let slow = world.begin(2, OrdMap::from([(shard(2), append("hot", 1)), (shard(3), append("z", 1))]));
         world.run(ms(10));
         let client =
-            world.begin(1, BTreeMap::from([(shard(1), append("hot", 2)), (shard(2), append("hot", 2))]));
+            world.begin(1, OrdMap::from([(shard(1), append("hot", 2)), (shard(2), append("hot", 2))]));
         world.run(ms(10));
         let readers: Vec<u64> = (0..50).map(|_| world.single_shard(shard(1), read("hot"))).collect();
         world.run(ms(800));
@@ -368,7 +367,7 @@ fn outcome_is_unknown_without_a_quorum() {
     let _mark = base::marks::expect("deadline_without_an_outcome");
     holds(|world| {
         world.shards.get_mut(&shard(2)).expect("it is there").has_quorum = false;
-        let client = world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+        let client = world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
         world.run(ms(20));
         let other = world.single_shard(shard(1), read("x"));
         world.run(ms(8_000));
@@ -389,7 +388,7 @@ fn outcome_is_unknown_without_a_quorum() {
 #[test]
 fn duplicate_prepare_is_not_executed_again() {
     fn twice(world: &mut World) {
-        let ops = BTreeMap::from([(shard(1), append("popped", 1)), (shard(2), append("pushed", 1))]);
+        let ops = OrdMap::from([(shard(1), append("popped", 1)), (shard(2), append("pushed", 1))]);
         let client = world.begin(1, ops);
         world.run(ms(10));
         assert!(matches!(world.outcome(client), Some(Outcome::Done(_))));
@@ -416,7 +415,7 @@ fn an_evicted_session_executes_nothing() {
     holds(|world| {
         world.hold(prepare_to(1, 1));
         world.hold(prepare_to(2, 1));
-        world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+        world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
         world.run(ms(10));
         world.kill_coordinator(NodeId(1));
         world.start_coordinator(NodeId(1));
@@ -443,8 +442,8 @@ fn multi_round_read_is_consistent() {
         let second = world.single_shard(shard(2), append("y", 2));
         world.run_until("the second, too", ms(100), |world| world.outcome(second).is_some());
         world.run(ms(1));
-        let seen = BTreeMap::from([((shard(1), key("x")), seen)]);
-        let reader = world.begin_checked(1, BTreeMap::from([(shard(2), read("y"))]), seen);
+        let seen = OrdMap::from([((shard(1), key("x")), seen)]);
+        let reader = world.begin_checked(1, OrdMap::from([(shard(2), read("y"))]), seen);
         // Backdating the start is valid, since the first round came before both writes.
         world.clients.get_mut(&reader).expect("it is there").began = base::Time::ZERO;
         world.run(ms(100));
@@ -466,7 +465,7 @@ fn timeout_alone_does_not_abort() {
                 Sent::Request(_, Request { from: Requester::Shard(_), body: RequestBody::TryAbort { .. } })
             )
         });
-        let client = world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+        let client = world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
         world.run(ms(3_000));
         // The shards recover from each other, while the coordinator's outcomes are delayed.
         world.hold(outcomes_of(1));
@@ -485,9 +484,9 @@ fn opposite_lock_order_does_not_deadlock() {
     fn crossed(world: &mut World) {
         world.hold(prepare_to(2, 1));
         world.hold(prepare_to(1, 2));
-        let first = world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+        let first = world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
         world.run(ms(10));
-        let second = world.begin(2, BTreeMap::from([(shard(1), append("x", 2)), (shard(2), append("y", 2))]));
+        let second = world.begin(2, OrdMap::from([(shard(1), append("x", 2)), (shard(2), append("y", 2))]));
         world.run(ms(10));
         world.release();
         world.run(ms(100));
@@ -505,7 +504,7 @@ fn opposite_lock_order_does_not_deadlock() {
 #[test]
 fn wall_clock_regression_does_not_block_transactions() {
     fn goes_back(world: &mut World) {
-        world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+        world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
         world.run(ms(500));
         assert!(world.shards[&shard(1)].table.low_watermark().0 > 0);
         // This also models correcting a clock that was far ahead.
@@ -547,7 +546,7 @@ fn wall_clock_regression_does_not_block_transactions() {
 /// The participants commit a transaction, whose coordinator receives no vote in time.
 fn lost_votes(world: &mut World) {
     world.hold(votes_to(1));
-    world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
+    world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));
     world.run(ms(6_000));
     world.release();
 }
@@ -565,7 +564,7 @@ fn slow_queue(world: &mut World, length: u64) -> Vec<u64> {
         world.run(ms(5));
         world.begin(
             1,
-            BTreeMap::from([(shard(2), append(&format!("own{nth}"), nth)), (shard(3), append("hot", nth))]),
+            OrdMap::from([(shard(2), append(&format!("own{nth}"), nth)), (shard(3), append("hot", nth))]),
         )
     };
     (1..=length).map(begin).collect()
@@ -576,8 +575,7 @@ fn a_waiter_keeps_its_place_behind_a_holder_that_is_in_a_queue() {
     holds(|world| {
         slow_queue(world, 7);
         world.run(ms(10));
-        let last =
-            world.begin(2, BTreeMap::from([(shard(1), append("x", 9)), (shard(2), append("own7", 9))]));
+        let last = world.begin(2, OrdMap::from([(shard(1), append("x", 9)), (shard(2), append("own7", 9))]));
         world.run(ms(2_900));
         assert!(matches!(world.outcome(last), Some(Outcome::Done(_))));
         assert_eq!(world.logged(|operation| matches!(operation, Operation::TryAbort { .. })), 0);

@@ -3,8 +3,7 @@
 
 use crate::harness::store::{Action, key};
 use crate::harness::{World, ms, shard};
-use base::NodeId;
-use std::collections::BTreeMap;
+use base::{NodeId, OrdMap};
 use twophase::bugs::Bugs;
 
 #[derive(Clone, Copy, Debug)]
@@ -20,12 +19,11 @@ fn run(victim: Victim, at: u64, rejects: bool) -> (World, bool) {
     let mut world = World::with(7, 3, 2, Bugs::default(), |_| {}, |_| {});
     let append = |name: &str, value| vec![Action::Read(key(name)), Action::Append(key(name), value)];
     let last = if rejects { vec![Action::Reject] } else { append("z", 1) };
-    world
-        .begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1)), (shard(3), last)]));
-    world.begin(2, BTreeMap::from([(shard(1), append("x", 2)), (shard(2), append("y", 2))]));
+    world.begin(1, OrdMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1)), (shard(3), last)]));
+    world.begin(2, OrdMap::from([(shard(1), append("x", 2)), (shard(2), append("y", 2))]));
     world.read(
         2,
-        BTreeMap::from([(shard(1), vec![Action::Read(key("x"))]), (shard(2), vec![Action::Read(key("y"))])]),
+        OrdMap::from([(shard(1), vec![Action::Read(key("x"))]), (shard(2), vec![Action::Read(key("y"))])]),
     );
     let end = world.now + ms(3_000);
     let began = world.steps;

@@ -3,8 +3,7 @@
 
 use crate::harness::store::{Action, key};
 use crate::harness::{Sent, World, ms, shard};
-use base::NodeId;
-use std::collections::BTreeMap;
+use base::{NodeId, OrdMap};
 use twophase::bugs::Bugs;
 use twophase::{Outcome, ParticipantConfig, Request, Requester};
 
@@ -13,8 +12,7 @@ fn begin_with_replies_lost(bugs: Bugs, configure: fn(&mut ParticipantConfig)) ->
     let mut world = World::with(1, 2, 2, bugs, configure, |_| {});
     world.hold(|sent| matches!(sent, Sent::Reply(Requester::Coordinator(_), _)));
     let append = |name| vec![Action::Append(key(name), 1)];
-    let ticket =
-        world.begin_persistent(1, BTreeMap::from([(shard(1), append("x")), (shard(2), append("y"))]));
+    let ticket = world.begin_persistent(1, OrdMap::from([(shard(1), append("x")), (shard(2), append("y"))]));
     world.run(ms(60_000));
     world.lose_held_back();
     (world, ticket)
@@ -79,8 +77,7 @@ fn a_transaction_that_one_shard_never_got_is_known_not_to_be_executed() {
     let mut world = World::new(1, 2, 1);
     world.hold(|sent| matches!(sent, Sent::Request(to, Request { .. }) if *to == shard(2)));
     let append = |name| vec![Action::Append(key(name), 1)];
-    let ticket =
-        world.begin_persistent(1, BTreeMap::from([(shard(1), append("x")), (shard(2), append("y"))]));
+    let ticket = world.begin_persistent(1, OrdMap::from([(shard(1), append("x")), (shard(2), append("y"))]));
     world.run(ms(60_000));
     assert_eq!(world.outcome(ticket), None);
     world.lose_held_back();
@@ -93,7 +90,7 @@ fn a_transaction_that_one_shard_never_got_is_known_not_to_be_executed() {
 fn transaction_that_begins_below_the_watermarks_is_retried() {
     let mut world = World::new(1, 2, 2);
     let parts =
-        |id| BTreeMap::from([1, 2].map(|n| (shard(n), vec![Action::Append(key(&format!("k{n}")), id)])));
+        |id| OrdMap::from([1, 2].map(|n| (shard(n), vec![Action::Append(key(&format!("k{n}")), id)])));
     world.run(ms(500));
     world.wall_at_start += 86_400_000;
     [1, 2].into_iter().for_each(|n| world.lose_leader(shard(n), false));

@@ -5,8 +5,7 @@ use crate::command::CatalogOutcome;
 use crate::memory::EvictionPolicy;
 use crate::state::Catalog;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, NodeId};
-use std::collections::BTreeSet;
+use base::{DatabaseId, DatabaseIndex, NodeId, OrdSet};
 
 /// The options of one database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub struct DatabaseOptions {
     /// The database's eviction policy; `None` if the database follows `maxmemory-policy`.
     pub policy: Option<EvictionPolicy>,
     /// The nodes that have a local database of this name, besides the first node.
-    pub other_homes: BTreeSet<NodeId>,
+    pub other_homes: OrdSet<NodeId>,
 }
 
 /// A change of one option.

@@ -6,8 +6,7 @@ use crate::member::{Addresses, JoinRequest};
 use crate::state::{Catalog, InitialCluster};
 use base::codec::{Decode, Encode};
 use base::text::hex;
-use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
-use std::collections::BTreeSet;
+use base::{DatabaseId, DatabaseIndex, GroupId, NodeId, OrdSet};
 
 /// A cluster of `nodes` nodes and two shards.
 fn cluster_of(nodes: u32) -> Catalog {
@@ -85,7 +84,7 @@ fn drop_completes_when_all_holders_have_acked() {
 #[test]
 fn dropped_index_is_not_reused_at_once() {
     let mut catalog = cluster_of(1);
-    let mut before = BTreeSet::new();
+    let mut before = OrdSet::new();
     for round in 0..400 {
         let (index, id, _) = create(&mut catalog, "d", Mode::Consistent, None);
         assert!(index.0 >= DATABASES && before.insert(index), "{round}: {index:?} again");
@@ -196,7 +195,7 @@ fn database_encodings_are_stable() {
     let outcome = CatalogOutcome::Database { index: DatabaseIndex(5), id, complete: true };
     assert_eq!(hex(&outcome.to_bytes()), "0106 05000000 0900000000000000 01".replace(' ', ""));
     let next = Successor { mode: Mode::Consistent, name: Some("e".into()) };
-    let acked = BTreeSet::from([holder, Holder::Node(NodeId(1))]);
+    let acked = OrdSet::from([holder, Holder::Node(NodeId(1))]);
     let closing = Closing { number: 7, next: Some(next), force: false, reopens: true, acked };
     let record = DatabaseRecord {
         mode,

@@ -4,17 +4,16 @@
 use super::{Placement, Plan};
 use crate::settings::replication::Replication;
 use crate::state::topology::Topology;
-use base::{GroupId, NodeId, ReplicaId};
+use base::{GroupId, NodeId, OrdMap, ReplicaId};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 /// The grouping of engines into processes.
 #[derive(Clone, Debug, Default)]
 pub struct Hosts {
     /// The members of each host, which is identified by its first engine.
-    pub engines: BTreeMap<NodeId, Vec<NodeId>>,
+    pub engines: OrdMap<NodeId, Vec<NodeId>>,
     /// The host of every additional engine, including removed engines.
-    pub host_of: BTreeMap<NodeId, NodeId>,
+    pub host_of: OrdMap<NodeId, NodeId>,
     /// The zones of the hosts, and which are dead.
     pub topology: Topology,
     /// The replication factor and the leaders' zone.
@@ -43,8 +42,8 @@ impl Hosts {
     /// and the other engines get learners.
     pub(super) fn assign_engines(
         &self,
-        plans: &mut BTreeMap<GroupId, Plan>,
-        previous: &BTreeMap<GroupId, Placement>,
+        plans: &mut OrdMap<GroupId, Plan>,
+        previous: &OrdMap<GroupId, Placement>,
     ) {
         for (host, engines) in self.engines.iter().filter(|(_, engines)| engines.len() > 1) {
             let (mut led, mut followed) = (Vec::new(), Vec::new());
@@ -69,7 +68,7 @@ impl Hosts {
 
 /// Assigns engines to the unassigned `positions`, and adds all positions to `loads`. Unless `only_fills` is
 /// set, also reassigns positions until the loads are as even as possible.
-fn distribute(mut positions: Vec<&mut NodeId>, loads: &mut BTreeMap<NodeId, usize>, only_fills: bool) {
+fn distribute(mut positions: Vec<&mut NodeId>, loads: &mut OrdMap<NodeId, usize>, only_fills: bool) {
     for position in &positions {
         loads.entry(**position).and_modify(|load| *load += 1);
     }

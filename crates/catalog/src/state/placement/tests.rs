@@ -2,28 +2,27 @@
 
 use super::{META_VOTERS, Placement, VOTERS, place};
 use crate::state::placement::engines::Hosts;
-use base::{GroupId, NodeId, ReplicaId, Rng};
-use std::collections::{BTreeMap, BTreeSet};
+use base::{GroupId, NodeId, OrdMap, OrdSet, ReplicaId, Rng};
 
 /// A cluster that grows and shrinks, and remembers every replica it ever had.
 struct Cluster {
-    members: BTreeSet<NodeId>,
-    shards: BTreeSet<GroupId>,
-    placed: BTreeMap<GroupId, Placement>,
+    members: OrdSet<NodeId>,
+    shards: OrdSet<GroupId>,
+    placed: OrdMap<GroupId, Placement>,
     next_generation: u32,
     next_node: u32,
-    retired: BTreeSet<(GroupId, ReplicaId)>,
+    retired: OrdSet<(GroupId, ReplicaId)>,
 }
 
 impl Cluster {
     fn single_node(shards: u32) -> Self {
         let mut cluster = Self {
-            members: BTreeSet::new(),
+            members: OrdSet::new(),
             shards: (1..=shards).map(GroupId).collect(),
-            placed: BTreeMap::new(),
+            placed: OrdMap::new(),
             next_generation: 1,
             next_node: 1,
-            retired: BTreeSet::new(),
+            retired: OrdSet::new(),
         };
         cluster.join();
         cluster
@@ -60,18 +59,18 @@ impl Cluster {
         let again = place(&hosts, &self.shards, &self.placed, &mut self.next_generation.clone());
         assert_eq!(again, self.placed, "what is well placed stays as it is");
         for (&group, placement) in &before {
-            let now: BTreeSet<_> = self.placed[&group].all().collect();
+            let now: OrdSet<_> = self.placed[&group].all().collect();
             self.retired.extend(placement.all().filter(|old| !now.contains(old)).map(|old| (group, old)));
         }
         self.check(&before);
     }
 
-    fn check(&self, before: &BTreeMap<GroupId, Placement>) {
+    fn check(&self, before: &OrdMap<GroupId, Placement>) {
         let nodes = self.members.len();
         let groups: Vec<_> = [GroupId::META].into_iter().chain(self.shards.iter().copied()).collect();
         assert!(self.placed.keys().eq(groups.iter()));
         for (&group, placement) in &self.placed {
-            let on: BTreeSet<_> = placement.all().map(|replica| replica.node).collect();
+            let on: OrdSet<_> = placement.all().map(|replica| replica.node).collect();
             assert_eq!(on.len(), placement.all().count(), "one copy a node: {placement:?}");
             assert!(on.is_subset(&self.members));
             let wanted = match (group.is_meta(), nodes) {
@@ -101,8 +100,8 @@ impl Cluster {
     }
 
     /// Counts how often `what` yields each node, over all shards.
-    fn count(&self, what: impl Fn(&Placement) -> Vec<NodeId>) -> BTreeMap<NodeId, usize> {
-        let mut counts: BTreeMap<_, _> = self.members.iter().map(|&node| (node, 0)).collect();
+    fn count(&self, what: impl Fn(&Placement) -> Vec<NodeId>) -> OrdMap<NodeId, usize> {
+        let mut counts: OrdMap<_, _> = self.members.iter().map(|&node| (node, 0)).collect();
         for shard in &self.shards {
             for node in what(&self.placed[shard]) {
                 *counts.get_mut(&node).expect("a member") += 1;
@@ -112,7 +111,7 @@ impl Cluster {
     }
 
     /// The number of shard replicas that weren't in `before`.
-    fn added_since(&self, before: &BTreeMap<GroupId, Placement>) -> usize {
+    fn added_since(&self, before: &OrdMap<GroupId, Placement>) -> usize {
         let added = |shard: &GroupId| {
             self.placed[shard].all().filter(|replica| !before[shard].all().any(|old| old == *replica)).count()
         };
@@ -121,7 +120,7 @@ impl Cluster {
 
     /// A lower bound on the new replicas needed for an even spread: every replica beyond a node's share has
     /// to move.
-    fn fewest_added(&self, before: &BTreeMap<GroupId, Placement>) -> usize {
+    fn fewest_added(&self, before: &OrdMap<GroupId, Placement>) -> usize {
         let mut kept: Vec<usize> = self
             .members
             .iter()
@@ -134,7 +133,7 @@ impl Cluster {
     }
 }
 
-fn assert_even(what: &str, counts: BTreeMap<NodeId, usize>) {
+fn assert_even(what: &str, counts: OrdMap<NodeId, usize>) {
     let (least, most) = (counts.values().min().expect("a node"), counts.values().max().expect("a node"));
     assert!(most - least <= 1, "{what} are uneven: {counts:?}");
 }
@@ -207,8 +206,8 @@ fn replacement_node_takes_over_the_replicas() {
     cluster.replace(NodeId(2));
     assert_eq!(cluster.added_since(&before), 16);
     for shard in &cluster.shards {
-        let old: BTreeSet<_> = before[shard].replicas.iter().map(|replica| replica.node).collect();
-        let now: BTreeSet<_> = cluster.placed[shard].replicas.iter().map(|replica| replica.node).collect();
+        let old: OrdSet<_> = before[shard].replicas.iter().map(|replica| replica.node).collect();
+        let now: OrdSet<_> = cluster.placed[shard].replicas.iter().map(|replica| replica.node).collect();
         assert_eq!(old.difference(&now).collect::<Vec<_>>(), [&NodeId(2)]);
     }
 }
@@ -341,7 +340,7 @@ fn every_factor_is_placed_on_any_zones() {
     use crate::settings::replication::Replication;
     let (mut rng, shards) = (Rng::new(1), (1..=12).map(GroupId).collect());
     for _ in 0..60 {
-        let (mut hosts, mut placed, mut next_generation) = (Hosts::default(), BTreeMap::new(), 1);
+        let (mut hosts, mut placed, mut next_generation) = (Hosts::default(), OrdMap::new(), 1);
         let zones = rng.between(1, 5);
         for node in (1..=9).map(NodeId) {
             hosts.engines.insert(node, vec![node]);

@@ -2,8 +2,7 @@ use crate::command::{CatalogCommand, CatalogOutcome};
 use crate::member::{Addresses, JoinRequest};
 use crate::state::{Catalog, InitialCluster};
 use base::codec::{Decode, Encode};
-use base::{GroupId, NodeId, ReplicaId, Rng};
-use std::collections::BTreeSet;
+use base::{GroupId, NodeId, OrdSet, ReplicaId, Rng};
 
 /// A cluster with one host for each letter, which names its zone.
 fn cluster(zones: &str) -> Catalog {
@@ -52,7 +51,7 @@ fn with_three_zones_none_has_a_majority_of_any_group() {
                 3 => rebuild_all(&mut catalog, node),
                 _ => join(&mut catalog, zone),
             }
-            let zones: BTreeSet<_> = catalog.active().map(|(node, _)| catalog.zone_of(node)).collect();
+            let zones: OrdSet<_> = catalog.active().map(|(node, _)| catalog.zone_of(node)).collect();
             for placement in catalog.placement().values().filter(|_| zones.len() >= 3) {
                 let voters = &placement.replicas;
                 let count = |zone| voters.iter().filter(|voter| catalog.zone_of(voter.node) == zone).count();

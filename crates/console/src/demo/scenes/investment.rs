@@ -16,8 +16,8 @@ use crate::demo::transcript::{Fact, Message, Reply};
 use crate::demo::{Action, LI, WANG, ZHANG, ZHAO};
 use crate::format::count;
 use crate::layout::Tone;
+use base::OrdMap;
 use status::gather::{Gathered, Transaction};
-use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 const SAVINGS: u64 = 500_000;
@@ -170,15 +170,12 @@ async fn interrupt(stage: &Stage<'_>, accounts: &Accounts) -> Result<(), Failure
 }
 
 /// Waits until one transaction of Zhang San is prepared in both shards. Returns their leaders, by shard.
-async fn await_prepared(
-    witnesses: &mut [Client; 2],
-    shards: [u32; 2],
-) -> Result<BTreeMap<u32, u32>, Failure> {
+async fn await_prepared(witnesses: &mut [Client; 2], shards: [u32; 2]) -> Result<OrdMap<u32, u32>, Failure> {
     let wait = Wait::new(text!("both shards to prepare", "两个分片准备就绪"));
     loop {
         let [first, second] = witnesses;
         let (first, second) = tokio::try_join!(in_flight(first), in_flight(second))?;
-        let mut by_id = BTreeMap::<String, BTreeMap<u32, u32>>::new();
+        let mut by_id = OrdMap::<String, OrdMap<u32, u32>>::new();
         for (node, transaction) in first.into_iter().chain(second) {
             by_id
                 .entry(transaction.id)

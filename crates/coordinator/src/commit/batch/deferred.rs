@@ -7,12 +7,11 @@ use super::schedule::{Class, Contention, Quorums};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
-use base::{Duration, Time};
+use base::{Duration, OrdMap, OrdSet, Time};
 use env::Env;
 use shard::errors::RequestError;
 use shard::lock_set::visit_locks;
 use shard::op::Op;
-use std::collections::{BTreeMap, BTreeSet};
 use twophase::coordinator::Input;
 use twophase::{Locks, Rejection, Reply, ReplyBody};
 
@@ -22,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, Default)]
 pub(in crate::commit) struct Deferred {
     /// The batches that are being aborted, by commit id, with the locks that were refused.
-    refused: BTreeMap<u64, (Class, Vec<Locks>)>,
+    refused: OrdMap<u64, (Class, Vec<Locks>)>,
     members: Vec<(Quorums, BatchedTxn)>,
     retry_at: Time,
 }
@@ -56,9 +55,8 @@ impl Coordinator {
         let Some((class, locks)) = self.commits.deferred.refused.remove(&id).filter(|_| is_aborted) else {
             return;
         };
-        let frozen = BTreeSet::from_iter(
-            locks.iter().flat_map(Locks::iter).map(|it| (it.database, it.key.as_deref())),
-        );
+        let frozen =
+            OrdSet::from_iter(locks.iter().flat_map(Locks::iter).map(|it| (it.database, it.key.as_deref())));
         let must_wait = |member: &mut BatchedTxn| {
             member.commands().decode(|_| true).any(|it| {
                 !visit_locks(&Op::Command(it), &mut |database, key, _| !frozen.contains(&(database, key)))

@@ -2,11 +2,10 @@
 
 use super::{BYTES_MAX, BatchedTxn};
 use crate::commit::pipeline::SHARDS_MAX;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, OrdMap, OrdSet, Time};
 use env::Env;
 use env::linger::Linger;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest time that an open batch waits for earlier batches.
 const LINGER_MAX: Duration = Duration::from_millis(10);
@@ -50,7 +49,7 @@ pub(in crate::commit) struct Batches {
     /// Batches not yet sent, oldest first.
     open: Vec<OpenBatch>,
     /// When each in-flight batch was sent, and its class, by commit id.
-    in_flight: BTreeMap<u64, (Time, Class)>,
+    in_flight: OrdMap<u64, (Time, Class)>,
     /// Holds the next batch open for the clients that the previous batch answered.
     linger: Linger,
     /// Batching is off until this time after a split: the cause would probably stall the next batch too.
@@ -69,7 +68,7 @@ struct OpenBatch {
     since: Time,
     bytes: usize,
     /// The batch's shards. They are recorded only in a cluster of more than `SHARDS_MAX` shards.
-    shards: BTreeSet<GroupId>,
+    shards: OrdSet<GroupId>,
     members: Vec<BatchedTxn>,
 }
 
@@ -117,7 +116,7 @@ impl Batches {
                 class,
                 since: now,
                 bytes: 0,
-                shards: BTreeSet::new(),
+                shards: OrdSet::new(),
                 members: Vec::new(),
             });
             self.open.len() - 1

@@ -1,11 +1,11 @@
 //! A ring buffer of the node's events. This module detects changes of members and links, by comparing them at
 //! every tick with their previous state. The other layers report all other events.
 
-use base::{GroupId, Index, NodeId, UnixMillis};
+use base::{GroupId, Index, NodeId, OrdMap, OrdSet, UnixMillis};
 use env::Env;
 use multiraft::MultiRaft;
 use status::gather::{EVENTS_MAX, Event, EventKind};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// At most one transaction recovery per shard is recorded in this interval. A dead coordinator may leave
 /// thousands of transactions at once.
@@ -15,23 +15,23 @@ const RECOVERY_INTERVAL_MS: u64 = 1_000;
 #[derive(Debug)]
 pub(super) struct EventLog {
     events: VecDeque<Event>,
-    members: BTreeSet<NodeId>,
+    members: OrdSet<NodeId>,
     /// The catalog index that `members` reflects.
     members_as_of: Index,
     /// The end of the catalog's log at startup. Entries up to this index are replayed, and cause no events.
     replay_end: Option<Index>,
     /// Whether each member is in contact, from the first contact on.
-    links: BTreeMap<NodeId, bool>,
+    links: OrdMap<NodeId, bool>,
 }
 
 impl EventLog {
     pub(super) fn new(wall: UnixMillis) -> Self {
         Self {
             events: VecDeque::from([Event { at_ms: wall.0, kind: EventKind::Started }]),
-            members: BTreeSet::new(),
+            members: OrdSet::new(),
             members_as_of: Index(0),
             replay_end: None,
-            links: BTreeMap::new(),
+            links: OrdMap::new(),
         }
     }
 
@@ -56,7 +56,7 @@ impl EventLog {
         if was_as_of == self.members_as_of && !self.members.is_empty() {
             return;
         }
-        let members: BTreeSet<NodeId> = catalog.active().map(|(node, _)| node).collect();
+        let members: OrdSet<NodeId> = catalog.active().map(|(node, _)| node).collect();
         let before = std::mem::replace(&mut self.members, members.clone());
         self.links.retain(|node, _| members.contains(node));
         // A new node replays the catalog's history from its peers. States before it joined cause no events.

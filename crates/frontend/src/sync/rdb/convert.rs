@@ -5,11 +5,11 @@
 //! value's end, the chunks of the value are read again, and each piece is written as it arrives. The first
 //! pass then continues.
 
-use base::DatabaseId;
+use base::{DatabaseId, OrdMap};
 use keyspace::rdb::file::{Key, Writer};
 use keyspace::rdb::{Outline, Piece, PieceEncoder, Value};
 use keyspace::{AssembledKey, PieceReader};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// An incomplete value is held in memory up to this size, which spares it the second pass.
 const HELD_BYTES_MAX: usize = 512 << 10;
@@ -28,7 +28,7 @@ pub(super) struct Converter {
     /// The next chunk of the first pass.
     next_chunk: u32,
     reader: PieceReader,
-    incomplete: BTreeMap<Name, Incomplete>,
+    incomplete: OrdMap<Name, Incomplete>,
     /// The values that await their second pass. The first pass pauses until this queue is empty.
     counted: VecDeque<Counted>,
 }
@@ -61,7 +61,7 @@ impl Converter {
             held_bytes_max: HELD_BYTES_MAX,
             next_chunk: FIRST_CHUNK,
             reader: PieceReader::default(),
-            incomplete: BTreeMap::new(),
+            incomplete: OrdMap::new(),
             counted: VecDeque::new(),
         }
     }

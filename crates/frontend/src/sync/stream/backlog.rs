@@ -9,8 +9,8 @@
 
 use super::output::Output;
 use crate::sync::needs::Needs;
-use base::{Duration, Time};
-use std::collections::{BTreeMap, VecDeque};
+use base::{Duration, OrdMap, Time};
+use std::collections::VecDeque;
 
 /// The most ids that are remembered.
 const IDS_MAX: usize = 256;
@@ -22,7 +22,7 @@ pub(in crate::sync) type ReplicationId = Vec<u8>;
 pub(super) struct Backlog {
     /// The most recent bytes of the stream. They end at the stream's current offset.
     bytes: VecDeque<u8>,
-    histories: BTreeMap<ReplicationId, History>,
+    histories: OrdMap<ReplicationId, History>,
 }
 
 /// The stream after one snapshot.

@@ -1,21 +1,20 @@
 //! The waiters of each key, in the order in which they are woken.
 
-use base::{DatabaseId, SessionId};
+use base::{DatabaseId, OrdMap, OrdSet, SessionId};
 use bytes::Bytes;
 use command::blocking::WaitCondition;
 use shard::lock_set::DatabaseKey;
 use shard::wait::{Position, WaitToken};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that matter to blocked commands. The maps are nested so that a write looks up its key without a
 /// copy.
 #[derive(Debug, Default)]
-pub(super) struct KeyTable(BTreeMap<DatabaseId, BTreeMap<Bytes, KeyWaiters>>);
+pub(super) struct KeyTable(OrdMap<DatabaseId, OrdMap<Bytes, KeyWaiters>>);
 
 /// The waiters of one key.
 #[derive(Debug, Default)]
 pub(super) struct KeyWaiters {
-    readers: BTreeMap<Position, WaitCondition>,
+    readers: OrdMap<Position, WaitCondition>,
     consumers: Vec<Consumers>,
     /// The number of woken consumers whose attempt may change the key.
     pub(super) woken: usize,
@@ -28,14 +27,14 @@ pub(super) struct KeyWaiters {
 pub(super) struct Consumers {
     condition: WaitCondition,
     /// The consumers that may be woken.
-    ready: BTreeSet<Position>,
+    ready: OrdSet<Position>,
     /// The consumers that have found nothing since the key's last change, perhaps because the key has another
     /// type. Waking them again would never end.
-    tried: BTreeSet<Position>,
+    tried: OrdSet<Position>,
     /// The number of elements that the woken consumers may take.
     pub(super) claimed: u64,
     /// The number of woken consumers whose attempts are on their way to the log, by gateway.
-    in_transit: BTreeMap<SessionId, usize>,
+    in_transit: OrdMap<SessionId, usize>,
 }
 
 impl KeyTable {
@@ -67,7 +66,7 @@ impl KeyTable {
     }
 
     pub(super) fn names_in(&self, database: DatabaseId) -> impl Iterator<Item = DatabaseKey> {
-        self.0.get(&database).into_iter().flat_map(BTreeMap::keys).map(move |key| (database, key.clone()))
+        self.0.get(&database).into_iter().flat_map(OrdMap::keys).map(move |key| (database, key.clone()))
     }
 }
 

@@ -1,8 +1,7 @@
 //! The lifetime of registrations. A gateway renews all of its registrations with one digest.
 
-use base::{Duration, SessionId, Time};
+use base::{Duration, OrdMap, SessionId, Time};
 use shard::wait::{WaitDigest, WaitToken};
-use std::collections::BTreeMap;
 
 /// A registration that isn't renewed within this time expires, because its gateway is presumed gone.
 const REGISTRATION_TTL: Duration = Duration::from_secs(3);
@@ -10,7 +9,7 @@ const REGISTRATION_TTL: Duration = Duration::from_secs(3);
 /// One lease for each gateway's session that has registrations.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    sessions: BTreeMap<SessionId, SessionLease>,
+    sessions: OrdMap<SessionId, SessionLease>,
 }
 
 #[derive(Debug)]

@@ -3,22 +3,21 @@
 //! consumers.
 
 use super::{Registration, WAKEUP_TIMEOUT};
-use base::{DatabaseId, Time};
+use base::{DatabaseId, OrdMap, OrdSet, Time};
 use shard::wait::WaitToken;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The databases whose consumers aren't woken for now.
 #[derive(Debug, Default)]
 pub(super) struct SwapPause {
-    databases: BTreeSet<DatabaseId>,
+    databases: OrdSet<DatabaseId>,
     /// The consumers that have yet to change their database.
-    awaited: BTreeSet<WaitToken>,
+    awaited: OrdSet<WaitToken>,
     since: Time,
 }
 
 impl SwapPause {
     /// Pauses a database that a waiter leaves or enters.
-    pub(super) fn add(&mut self, database: DatabaseId, waits: &BTreeMap<WaitToken, Registration>, now: Time) {
+    pub(super) fn add(&mut self, database: DatabaseId, waits: &OrdMap<WaitToken, Registration>, now: Time) {
         if self.databases.is_empty() {
             self.since = now;
         }
@@ -39,8 +38,8 @@ impl SwapPause {
 
     /// Ends the pause if no consumer is awaited any more, or if a gateway is late. Returns the databases
     /// whose pause has ended.
-    pub(super) fn poll(&mut self, now: Time) -> BTreeSet<DatabaseId> {
+    pub(super) fn poll(&mut self, now: Time) -> OrdSet<DatabaseId> {
         let is_over = self.awaited.is_empty() || now.since(self.since) > WAKEUP_TIMEOUT;
-        if is_over { std::mem::take(self).databases } else { BTreeSet::new() }
+        if is_over { std::mem::take(self).databases } else { OrdSet::new() }
     }
 }

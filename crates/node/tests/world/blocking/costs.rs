@@ -3,10 +3,9 @@
 
 use super::{POPPED, blocked_client};
 use crate::common::{Connection, World, receive_soon};
-use base::{Duration, NodeId};
+use base::{Duration, NodeId, OrdSet};
 use node::Input;
 use node::wire::PeerMessage;
-use std::collections::BTreeSet;
 
 /// A cluster whose leaders no longer move.
 fn settled(nodes: u32) -> World {
@@ -86,7 +85,7 @@ fn burst_of_jobs_serves_the_oldest_workers_in_one_round() {
             let counts: Vec<usize> = jobs.iter().map(Vec::len).collect();
             let expected = (0..workers.len()).map(|nth| if nth < JOBS / each { each } else { 0 });
             assert_eq!(counts, Vec::from_iter(expected), "{pop}, {nodes} nodes");
-            assert_eq!(BTreeSet::from_iter(jobs.iter().flatten()).len(), JOBS, "{pop}, {nodes} nodes");
+            assert_eq!(OrdSet::from_iter(jobs.iter().flatten()).len(), JOBS, "{pop}, {nodes} nodes");
             // The push, the leader's own workers, and those of the other nodes.
             assert!(proposals(&world) - before <= 3, "{pop}, {nodes} nodes: {}", proposals(&world) - before);
         }
@@ -152,7 +151,7 @@ fn any_write_wakes_as_many_cross_shard_workers_as_it_adds_jobs() {
         world.member(2).paused = false;
         world.run_for(Duration::from_millis(300));
         let jobs: Vec<String> = workers.iter().flat_map(|worker| take_jobs(&mut world, *worker)).collect();
-        assert_eq!((jobs.len(), BTreeSet::from_iter(&jobs).len()), (JOBS, JOBS), "{push}");
+        assert_eq!((jobs.len(), OrdSet::from_iter(&jobs).len()), (JOBS, JOBS), "{push}");
     }
 }
 

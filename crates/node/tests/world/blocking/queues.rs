@@ -3,9 +3,8 @@
 
 use super::blocked_client;
 use crate::common::{Connection, WALL, World, config};
-use base::Duration;
+use base::{Duration, OrdSet};
 use node::{Config, Input};
-use std::collections::BTreeSet;
 
 const JOB: &str = "secret-job";
 const EXPIRY: u64 = WALL + 3_600_000;
@@ -152,7 +151,7 @@ fn serve_jobs(setup: &str, pop: &str, push: &str) {
     (0..4).for_each(|nth| _ = world.call(producer, &queues(setup, nth)));
     let pop = format!("{pop}\r\n");
     let workers: Vec<Connection> = (0..WORKERS).map(|nth| world.connect(1 + nth % 3)).collect();
-    let mut delivered = BTreeSet::new();
+    let mut delivered = OrdSet::new();
     for round in 0..2_000 {
         // The workers connect over 30 rounds; the jobs follow.
         workers

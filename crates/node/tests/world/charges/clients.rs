@@ -1,9 +1,8 @@
 //! Under a memory cap, what clients send and what outlives their requests stays within the node's shares.
 
 use crate::common::{World, config, converse, request};
-use base::Duration;
+use base::{Duration, OrdSet};
 use node::{Config, Input};
-use std::collections::BTreeSet;
 
 const CAP_BYTES: u64 = 16 << 20;
 
@@ -132,7 +131,7 @@ fn uploads_that_do_not_fit_together_are_refused_and_their_connections_go_on() {
         world.run_until_idle();
     }
     world.run_for(Duration::from_secs(30));
-    let outcomes = BTreeSet::from_iter(clients.iter().map(|client| codes(&world.take(*client)).join(" ")));
+    let outcomes = OrdSet::from_iter(clients.iter().map(|client| codes(&world.take(*client)).join(" ")));
     assert_eq!(Vec::from_iter(outcomes), ["+OK +QUEUED *1 +OK +PONG", "+OK -OOM -EXECABORT +PONG"]);
 }
 
@@ -298,7 +297,7 @@ fn queued_transactions_that_do_not_fit_together_are_refused_and_their_connection
     clients.iter().for_each(|client| world.send(*client, &[request(&["EXEC"]), request(&["PING"])].concat()));
     world.run_for(Duration::from_secs(30));
     let replies = Vec::from_iter(clients.iter().map(|client| world.take(*client)));
-    let outcomes = BTreeSet::from_iter(replies.iter().map(|replies| codes(replies).join(" ")));
+    let outcomes = OrdSet::from_iter(replies.iter().map(|replies| codes(replies).join(" ")));
     assert_eq!(Vec::from_iter(outcomes), ["+OK +QUEUED *1 +OK +PONG", "+OK +QUEUED -EXECABORT +PONG"]);
     assert!(
         replies.iter().all(|replies| !replies.contains("EXECABORT") || replies.contains("because of: OOM "))

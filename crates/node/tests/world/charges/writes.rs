@@ -2,9 +2,8 @@
 //! that only has to wait for others is repeated.
 
 use crate::common::{Connection, World, config, converse, pipeline, receive, request};
-use base::Duration;
+use base::{Duration, OrdMap};
 use node::Config;
-use std::collections::BTreeMap;
 
 /// Under this cap, one request may use about 1 MiB of work.
 const CAP_BYTES: u64 = 16 << 20;
@@ -133,7 +132,7 @@ fn pops_that_wait_for_memory_keep_their_order_and_lose_nothing() {
 fn several_large_parts_of_one_transaction_get_their_memory_together() {
     let mut world = capped(1, 8);
     let client = world.connect(1);
-    let mut keys = BTreeMap::new();
+    let mut keys = OrdMap::new();
     (0..100)
         .for_each(|number| _ = keys.insert(world.shard_of(&format!("k{number}")).0, format!("k{number}")));
     let keys = Vec::from_iter(keys.into_values().take(3));
@@ -215,7 +214,7 @@ fn a_write_that_has_waited_too_long_for_memory_gets_oom() {
     let mut world = World::cluster_with(3, Config { starves_entries: true, request_timeout, ..config() });
     let leader = world.leader_of("key");
     let client = world.connect(leader);
-    let mut codes = std::collections::BTreeSet::new();
+    let mut codes = base::OrdSet::new();
     for _ in 0..20 {
         (1..=3).for_each(|node| world.member(node).disk_hangs = true);
         world.send(client, &request(&["JSON.SET", "key", "$", "1"]));

@@ -2,7 +2,7 @@
 
 use super::{Cluster, SECOND, config};
 use crate::common::World;
-use std::collections::BTreeSet;
+use base::OrdSet;
 
 fn cluster(nodes: u64) -> Cluster {
     let mut it = Cluster::new(nodes, config(1));
@@ -44,7 +44,7 @@ fn a_start_lasts_until_the_end_of_the_log_is_applied() {
 
 #[test]
 fn readiness_after_a_full_restart_needs_the_leader_and_the_own_replica() {
-    let mut outcomes = BTreeSet::new();
+    let mut outcomes = OrdSet::new();
     for first in 1..=3 {
         let mut it = cluster(3);
         it.ask("APPEND a x");

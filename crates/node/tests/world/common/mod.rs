@@ -3,12 +3,11 @@
 #![allow(dead_code, reason = "every test binary uses a part of it")]
 
 use base::codec::{Decode, Decoder, Encode};
-use base::{Core, Duration, GroupId, Index, NodeId, Outbox, Rng, Time, UnixMillis};
+use base::{Core, Duration, GroupId, Index, NodeId, OrdMap, OrdSet, Outbox, Rng, Time, UnixMillis};
 use bytes::Bytes;
 use node::api::{Addresses, ClientId, Fatal, JoinReply, JoinRequest, Level, PeerAddress};
 use node::wire::PeerMessage;
 use node::{Config, Effect, Input, Node};
-use std::collections::{BTreeMap, BTreeSet};
 use storage::memory::MemoryDisk;
 use storage::{DiskRequest, Options, Store};
 
@@ -105,7 +104,7 @@ pub struct Member {
     interpreter: shard::scripting::ScriptRunner,
     peers: Vec<PeerAddress>,
     removed: Vec<NodeId>,
-    clients: BTreeMap<ClientId, ClientState>,
+    clients: OrdMap<ClientId, ClientState>,
 }
 
 impl Drop for Member {
@@ -144,13 +143,13 @@ pub struct ChunkTap {
     /// Responses that the chunk isn't available, as (from, to, chunk number).
     pub denied: Vec<(NodeId, NodeId, u32)>,
     /// Responses from these nodes are dropped.
-    pub muted: BTreeSet<NodeId>,
+    pub muted: OrdSet<NodeId>,
     /// Once this many chunks have been delivered, all further responses are dropped.
     pub limit: Option<usize>,
     /// The largest number of requests that one node had in flight.
     pub in_flight_max: usize,
     /// Requests in flight, as (requester, chunk number).
-    pub in_flight: BTreeSet<(NodeId, u32)>,
+    pub in_flight: OrdSet<(NodeId, u32)>,
 }
 
 /// The state of the watched replica after a step.
@@ -187,7 +186,7 @@ pub struct World {
     pub skips_checks: bool,
     /// The monotonic clock, shared by all nodes.
     pub now: Time,
-    pub members: BTreeMap<NodeId, Member>,
+    pub members: OrdMap<NodeId, Member>,
     /// How long a frame takes from one node to another.
     pub link_delay: Duration,
     /// A node whose links have another delay.
@@ -200,9 +199,9 @@ pub struct World {
     running_scripts: Vec<(Time, NodeId, Input)>,
     /// The frames on their way: time of arrival, sender, receiver and bytes.
     in_transit: Vec<(Time, NodeId, NodeId, Bytes)>,
-    links: BTreeSet<(NodeId, NodeId)>,
-    cuts: BTreeSet<(NodeId, NodeId)>,
-    join_replies: BTreeMap<u64, JoinReply>,
+    links: OrdSet<(NodeId, NodeId)>,
+    cuts: OrdSet<(NodeId, NodeId)>,
+    join_replies: OrdMap<u64, JoinReply>,
     next_client: u64,
     next_ticket: u64,
     next_wall: Time,
@@ -313,16 +312,16 @@ impl World {
             held: Vec::new(),
             skips_checks: false,
             now: Time::from_millis(1_000),
-            members: BTreeMap::new(),
+            members: OrdMap::new(),
             link_delay: Duration::ZERO,
             far_node: None,
             held_until: None,
             script_time: Duration::ZERO,
             running_scripts: Vec::new(),
             in_transit: Vec::new(),
-            links: BTreeSet::new(),
-            cuts: BTreeSet::new(),
-            join_replies: BTreeMap::new(),
+            links: OrdSet::new(),
+            cuts: OrdSet::new(),
+            join_replies: OrdMap::new(),
             next_client: 0,
             next_ticket: 0,
             next_wall: Time::ZERO,
@@ -388,7 +387,7 @@ impl World {
             disk_queue: Vec::new(),
             peers: Vec::new(),
             removed: Vec::new(),
-            clients: BTreeMap::new(),
+            clients: OrdMap::new(),
         };
         self.members.insert(id, member);
         self.start(id.0, peers);
@@ -950,15 +949,15 @@ impl World {
 
     /// Brings up the links that nodes want and that aren't cut, and breaks all others.
     fn relink(&mut self) {
-        let up: BTreeSet<NodeId> =
+        let up: OrdSet<NodeId> =
             self.members.iter().filter(|(_, member)| member.node.is_some()).map(|(id, _)| *id).collect();
-        let mut wanted = BTreeSet::new();
+        let mut wanted = OrdSet::new();
         for (id, member) in self.members.iter().filter(|(id, _)| up.contains(id)) {
             for peer in member.peers.iter().filter(|peer| up.contains(&peer.node)) {
                 wanted.insert(pair(*id, peer.node));
             }
         }
-        let wanted: BTreeSet<_> = wanted.difference(&self.cuts).copied().collect();
+        let wanted: OrdSet<_> = wanted.difference(&self.cuts).copied().collect();
         let broken: Vec<_> = self.links.difference(&wanted).copied().collect();
         for (a, b) in broken {
             self.unlink(a, b);

@@ -5,9 +5,8 @@
 //! SIHAI_ETCD_RAFT=DIRECTORY cargo test --workspace -- --ignored etcd_
 //! ```
 
-use base::{Membership, ReplicaId};
+use base::{Membership, OrdMap, ReplicaId};
 use raft::{Progress, ProgressState};
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// One command of a test file and its expected output.
@@ -18,7 +17,7 @@ pub struct Case {
     /// Positional arguments.
     pub args: Vec<String>,
     /// `key=value` and `key=(value, …)`.
-    pub options: BTreeMap<String, Vec<String>>,
+    pub options: OrdMap<String, Vec<String>>,
     /// Lines after the command.
     pub input: Vec<String>,
     pub expected: Vec<String>,
@@ -117,7 +116,7 @@ pub fn id(number: u32) -> ReplicaId {
 
 /// A membership in etcd's notation.
 pub fn describe_members(members: &Membership) -> String {
-    let list = |set: &std::collections::BTreeSet<ReplicaId>| {
+    let list = |set: &base::OrdSet<ReplicaId>| {
         let numbers: Vec<String> = set.iter().map(|id| id.node.0.to_string()).collect();
         format!("({})", numbers.join(" "))
     };

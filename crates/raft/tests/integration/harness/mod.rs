@@ -4,11 +4,11 @@
 
 pub mod chaos;
 
-use base::{Core, Entry, HardState, Index, Membership, Outbox, ReplicaId, Rng, Term};
+use base::{Core, Entry, HardState, Index, Membership, OrdMap, OrdSet, Outbox, ReplicaId, Rng, Term};
 use base::{Duration, Time};
 use bytes::Bytes;
 use raft::{Config, Effect, Input, Message, Raft, Recovered, Role, UncertainTail};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 pub fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -76,22 +76,22 @@ enum Event {
 pub struct World {
     pub now: Time,
     pub rng: Rng,
-    pub nodes: BTreeMap<ReplicaId, Node>,
-    events: BTreeMap<(Time, u64), Event>,
+    pub nodes: OrdMap<ReplicaId, Node>,
+    events: OrdMap<(Time, u64), Event>,
     sequence: u64,
     /// Restart counters, used to drop events addressed to an earlier incarnation.
-    incarnations: BTreeMap<ReplicaId, u64>,
-    pub blocked_links: BTreeSet<(ReplicaId, ReplicaId)>,
+    incarnations: OrdMap<ReplicaId, u64>,
+    pub blocked_links: OrdSet<(ReplicaId, ReplicaId)>,
     pub loss_permille: u64,
     pub duplicate_permille: u64,
     pub delay_max: Duration,
     /// Every entry that was ever committed.
-    pub committed: BTreeMap<Index, Entry>,
+    pub committed: OrdMap<Index, Entry>,
     /// The term of the first replica that applied each entry.
-    committed_in: BTreeMap<Index, Term>,
+    committed_in: OrdMap<Index, Term>,
     pub commit_max: Index,
-    pub leaders: BTreeMap<Term, ReplicaId>,
-    digests: BTreeMap<Index, u64>,
+    pub leaders: OrdMap<Term, ReplicaId>,
+    digests: OrdMap<Index, u64>,
     pub snapshot_every: u64,
     pub is_restore_failing: bool,
     pub trace: u64,
@@ -107,19 +107,19 @@ impl World {
         let mut world = Self {
             now: Time::from_millis(1_000),
             rng: Rng::new(seed),
-            nodes: BTreeMap::new(),
-            events: BTreeMap::new(),
+            nodes: OrdMap::new(),
+            events: OrdMap::new(),
             sequence: 0,
-            incarnations: BTreeMap::new(),
-            blocked_links: BTreeSet::new(),
+            incarnations: OrdMap::new(),
+            blocked_links: OrdSet::new(),
             loss_permille: 0,
             duplicate_permille: 0,
             delay_max: ms(2),
-            committed: BTreeMap::new(),
-            committed_in: BTreeMap::new(),
+            committed: OrdMap::new(),
+            committed_in: OrdMap::new(),
             commit_max: Index(1),
-            leaders: BTreeMap::new(),
-            digests: BTreeMap::new(),
+            leaders: OrdMap::new(),
+            digests: OrdMap::new(),
             snapshot_every: u64::MAX,
             is_restore_failing: false,
             trace: 0,

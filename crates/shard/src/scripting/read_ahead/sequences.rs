@@ -3,8 +3,8 @@
 //! Invariant: no more keys are predicted at once than their sequence has had so far.
 
 use super::KEYS_AHEAD;
+use base::OrdMap;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The most sequences that are followed together.
@@ -15,7 +15,7 @@ const KEYS_MIN: usize = 3;
 
 /// The sequences, by the text before and after their number.
 #[derive(Debug, Default)]
-pub(super) struct Sequences(BTreeMap<(Bytes, Bytes), Sequence>);
+pub(super) struct Sequences(OrdMap<(Bytes, Bytes), Sequence>);
 
 #[derive(Debug)]
 struct Sequence {

@@ -7,11 +7,11 @@ use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction, decode_op, en
 use crate::state_machine::execute::{Attached, Execution, run_command, run_transaction};
 use crate::state_machine::{ReadInput, State, StateMachine};
 use crate::workspace::read_set::{ReadSet, too_large};
+use base::OrdSet;
 use base::database::{Database, EventClasses};
 use bytes::Bytes;
 use keyspace::cold::Load;
 use keyspace::{Encodings, Keyspace};
-use std::collections::BTreeSet;
 
 /// The inputs of a cold read, besides its query and the data.
 #[derive(Clone, Copy, Debug)]
@@ -192,7 +192,7 @@ impl ColdRead {
         let Some(mut fork) = self.fork.take() else { return };
         fork.install(&self.load);
         let failure = self.load.describe_failure().map(|why| Bytes::from(format!("-ERR {why}\r\n")));
-        let missing = BTreeSet::from_iter(self.load.missing().map(|it| (it.database, &it.key[..])));
+        let missing = OrdSet::from_iter(self.load.missing().map(|it| (it.database, &it.key[..])));
         let ReadContext {
             input: input @ ReadInput { time, seed, .. }, settings: (encodings, classes), ..
         } = self.context;

@@ -6,9 +6,8 @@
 
 use super::side::Version;
 use crate::import::deadlines::COPY_POSTPONE_MS;
-use base::UnixMillis;
+use base::{OrdSet, UnixMillis};
 use keyspace::rdb::{HashField, Value, read_any_dump};
-use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 /// The first bytes of a HyperLogLog, and the place of its cached estimate.
@@ -71,7 +70,7 @@ fn check(original: &Version, copy: &Version, postponed_max: Option<u64>) -> Resu
 /// Removes the fields that have expired at the origin by `now`, and a hash that has no others. A DUMP holds
 /// such fields until they are deleted, and an import that follows has postponed their times in the copy.
 fn remove_expired_fields(original: &mut Option<Value>, copy: &mut Option<Value>, now: UnixMillis) {
-    let mut expired = BTreeSet::new();
+    let mut expired = OrdSet::new();
     for value in [original, copy] {
         let Some(Value::Hash(fields)) = value else { continue };
         let is_expired =

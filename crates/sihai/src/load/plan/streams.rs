@@ -10,9 +10,9 @@
 
 use super::{Command, Emit, command, to_command};
 use crate::load::held::{ELEMENT_BYTES, HeldValue, PENDING_BYTES};
+use base::OrdSet;
 use base::database::streams::{Fields, PendingEntry, StreamId, StreamInfo};
 use keyspace::rdb::{ConsumerValue, GroupValue, StreamValue, Value};
-use std::collections::BTreeSet;
 
 /// The approximate maximum size of a frame. That is room for about 130,000 pending entries.
 pub(super) const FRAME_BYTES_MAX: usize = 8 << 20;
@@ -106,8 +106,8 @@ impl StreamPlan {
 
     /// The ids of the pending entries outside the frame that the stream no longer has, in ascending order.
     fn gone_ids(&self, stream: &HeldValue) -> Result<Vec<StreamId>, String> {
-        let (mut gone, mut sought) = (Vec::new(), BTreeSet::new());
-        let mut search = |sought: &mut BTreeSet<StreamId>| {
+        let (mut gone, mut sought) = (Vec::new(), OrdSet::new());
+        let mut search = |sought: &mut OrdSet<StreamId>| {
             if !sought.is_empty() {
                 visit_pieces(stream, |piece| {
                     piece.entries.iter().for_each(|(id, _)| _ = sought.remove(id));
@@ -153,7 +153,7 @@ impl StreamPlan {
 #[derive(Default)]
 struct GroupItems {
     group: Option<Vec<u8>>,
-    consumers: BTreeSet<Vec<u8>>,
+    consumers: OrdSet<Vec<u8>>,
 }
 
 impl GroupItems {
@@ -164,7 +164,7 @@ impl GroupItems {
     ) -> Result<(), E> {
         for group in &piece.groups {
             if self.group.as_ref() != Some(&group.name) {
-                *self = Self { group: Some(group.name.clone()), consumers: BTreeSet::new() };
+                *self = Self { group: Some(group.name.clone()), consumers: OrdSet::new() };
                 visit(group, GroupItem::Group)?;
             }
             for consumer in group.consumers.iter().filter(|it| self.consumers.insert(it.name.clone())) {

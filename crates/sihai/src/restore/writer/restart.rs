@@ -5,7 +5,7 @@ use crate::restore::cluster::Cluster;
 use crate::restore::databases::Destination;
 use crate::restore::keys::KeySender;
 use crate::restore::long_elements::{LongElements, round_of};
-use std::collections::BTreeMap;
+use base::OrdMap;
 
 /// One DEL has about this many bytes of key names.
 const DELETION_BYTES: usize = 32 << 10;
@@ -67,7 +67,7 @@ impl Writer<'_> {
     fn delete_keys(&mut self, destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
         let begun = Vec::from_iter(destinations.iter().filter(|it| self.records.contains_key(&it.number())));
         begun.iter().try_for_each(|destination| self.reset(destination, cluster))?;
-        let mut batches = BTreeMap::<u32, (Vec<Vec<u8>>, usize)>::new();
+        let mut batches = OrdMap::<u32, (Vec<Vec<u8>>, usize)>::new();
         self.read_all(destinations, cluster.now(), |_, destination, key| {
             let (names, bytes) = batches.entry(destination.number()).or_default();
             *bytes += key.key.len() + 1;

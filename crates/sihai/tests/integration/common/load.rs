@@ -7,8 +7,8 @@
 //! - Every command gets a reply: none hangs.
 
 use super::{Client, Node, WAIT_TIMEOUT, bulk, is_rejection, ok, request, wait_for};
+use base::{OrdMap, OrdSet};
 use resp::Frame;
-use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -65,7 +65,7 @@ struct Record {
     /// The highest latency of a command that got a reply.
     slowest: Duration,
     /// Error counts by error code.
-    errors: BTreeMap<String, u32>,
+    errors: OrdMap<String, u32>,
 }
 
 /// The histories of all clients.
@@ -193,7 +193,7 @@ impl History {
             check_keys(client, number, &record.rejected, |_| Frame::Null, "refused and executed");
         }
         for counter in 0..COUNTERS {
-            let mut values = BTreeSet::new();
+            let mut values = OrdSet::new();
             for (_, value) in
                 self.records.iter().flat_map(|record| &record.counted).filter(|(at, _)| *at == counter)
             {
@@ -216,7 +216,7 @@ impl History {
     /// A one-line summary.
     pub fn summary(&self) -> String {
         let sum = |count: fn(&Record) -> usize| self.records.iter().map(count).sum::<usize>();
-        let mut errors: BTreeMap<&str, u32> = BTreeMap::new();
+        let mut errors: OrdMap<&str, u32> = OrdMap::new();
         for (error, count) in self.records.iter().flat_map(|record| &record.errors) {
             *errors.entry(error).or_default() += count;
         }

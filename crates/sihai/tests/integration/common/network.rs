@@ -5,7 +5,7 @@
 //! A partition is silent, like a pulled cable: connections stay open, and new ones are accepted but get no
 //! response. Data in flight arrives after the heal, if both ends are still connected.
 
-use std::collections::BTreeSet;
+use base::OrdSet;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -33,13 +33,13 @@ struct Switch {
 #[derive(Default)]
 struct Partitions {
     /// Nodes that reach no other node.
-    isolated: BTreeSet<u32>,
+    isolated: OrdSet<u32>,
     /// Nodes that reach only each other.
-    half: BTreeSet<u32>,
+    half: OrdSet<u32>,
     /// Nodes whose messages are held back, while those to them arrive.
-    muted: BTreeSet<u32>,
+    muted: OrdSet<u32>,
     /// The senders and receivers between which messages are held back.
-    held_links: BTreeSet<(u32, u32)>,
+    held_links: OrdSet<(u32, u32)>,
 }
 
 impl Partitions {

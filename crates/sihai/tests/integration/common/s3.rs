@@ -1,9 +1,9 @@
 //! An S3 server in memory, with one bucket `b`, whose requests a test can inspect and fail. It checks no
 //! signature; `.ci/long backup` uses a real server.
 
+use base::OrdMap;
 use client::tls::pem::PemFile;
 use rustls::sign::SingleCertAndKey;
-use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
@@ -15,8 +15,8 @@ pub struct Request {
     pub method: String,
     /// The key; empty for the bucket.
     pub key: String,
-    pub query: BTreeMap<String, String>,
-    pub headers: BTreeMap<String, String>,
+    pub query: OrdMap<String, String>,
+    pub headers: OrdMap<String, String>,
 }
 
 /// What happens in place of a request.
@@ -32,7 +32,7 @@ type Injector = Box<dyn FnMut(&Request) -> Option<Fault> + Send>;
 
 #[derive(Default)]
 pub struct State {
-    pub objects: BTreeMap<String, Vec<u8>>,
+    pub objects: OrdMap<String, Vec<u8>>,
     pub requests: Vec<Request>,
     /// The faults that have happened.
     pub faults: Vec<Fault>,
@@ -128,7 +128,7 @@ fn read_request(stream: &mut impl BufRead) -> Option<(Request, Vec<u8>)> {
     Some((request, body))
 }
 
-fn answer(objects: &mut BTreeMap<String, Vec<u8>>, request: &Request, body: Vec<u8>) -> (u16, Vec<u8>) {
+fn answer(objects: &mut OrdMap<String, Vec<u8>>, request: &Request, body: Vec<u8>) -> (u16, Vec<u8>) {
     match (request.method.as_str(), request.key.as_str()) {
         ("GET", "") => {
             let parameter = |name| request.query.get(name).map_or("", String::as_str);

@@ -5,14 +5,14 @@ use super::data_directory::VALUE_CACHE;
 use super::{Binary, Release, addr, call, elements, field, render, succeed, text, texts};
 use crate::common::timing::Timing;
 use crate::common::{Client, Dir, Node, WAIT_TIMEOUT, ok, request, wait_for};
+use base::OrdSet;
 use resp::Frame;
 use serde_json::Value;
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Lines as in `names.txt`.
-pub type Names = BTreeSet<String>;
+pub type Names = OrdSet<String>;
 
 /// The probes and reports, and the console's pages.
 const ROUTES: [&str; 12] = [

@@ -46,10 +46,10 @@ use crate::common::network::{self, Network};
 use crate::common::{Client, Dir, Node, Ports, ok, request, wait_for};
 use crate::trouble::backups::files;
 use crate::trouble::wait_backed_up;
+use base::OrdMap;
 use dataset::{LOG, SNAPSHOT};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -251,8 +251,8 @@ fn assert_newest_formats_and_uploads(data: &Path) {
 }
 
 /// The log index of each group's newest snapshot.
-fn snapshots(data: &str) -> BTreeMap<u32, u64> {
-    let mut newest = BTreeMap::new();
+fn snapshots(data: &str) -> OrdMap<u32, u64> {
+    let mut newest = OrdMap::new();
     for (directory, is_second) in [(data.to_string(), false), (format!("{data}/engine-2"), true)] {
         for entry in std::fs::read_dir(directory).expect("it is there") {
             let name = entry.expect("it can be read").file_name().into_string().expect("it is text");

@@ -5,9 +5,8 @@ use super::contents::database_contents;
 use super::requests::{SINCE_0_1_0, SINCE_0_2_0, SINCE_0_3_0, SINCE_0_4_0, fill, prepare_0_2_0};
 use super::{Binary, Release, call, elements, render, text, texts};
 use crate::common::{Client, Dir, Node, exclusive, is_rejection, wait_for, wait_voters};
-use base::Rng;
+use base::{OrdMap, Rng};
 use resp::Frame;
-use std::collections::BTreeMap;
 
 const CLIENTS_PER_NODE: u64 = 16;
 const REQUESTS_PER_CLIENT: usize = 400;
@@ -114,11 +113,11 @@ fn available_contents(nodes: &[Node]) -> String {
 }
 
 /// Each key's revision, expiry time and value.
-fn contents(node: &Node, database: u32) -> BTreeMap<String, Vec<String>> {
+fn contents(node: &Node, database: u32) -> OrdMap<String, Vec<String>> {
     let mut client = node.client();
     let mut read = |command: &str| retry(&mut client, command);
     read(&format!("SELECT {database}"));
-    let mut contents = BTreeMap::new();
+    let mut contents = OrdMap::new();
     for key in texts(&read("KEYS *")) {
         let mut lines = vec![render(&read(&format!("OBJECT REVISION {key}")))];
         lines.push(render(&read(&format!("PEXPIRETIME {key}"))));

@@ -4,7 +4,7 @@ use super::backups::{addr, ask, assert_says, expect, single};
 use super::wait_backed_up;
 use crate::common::s3::{Fault, MockS3, Request};
 use crate::common::{Dir, run_command, sihai, wait_for};
-use std::collections::BTreeSet;
+use base::OrdSet;
 use std::fs;
 use std::path::Path;
 
@@ -45,7 +45,7 @@ fn a_block_is_repeated_after_silence_an_error_and_an_expired_token() {
         assert!(state.faults.contains(&fault), "no {fault:?} among {:?}", state.faults);
     }
     let firsts = state.requests.iter().filter(|request| is_put_of(request, "catalog-000000"));
-    assert_eq!(firsts.map(|request| &request.key).collect::<BTreeSet<_>>().len(), 1);
+    assert_eq!(firsts.map(|request| &request.key).collect::<OrdSet<_>>().len(), 1);
     drop(state);
     expect(0, &format!("backup verify {store}"));
 }

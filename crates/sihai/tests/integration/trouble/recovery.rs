@@ -7,16 +7,16 @@ use crate::common::{
     Client, Dir, Node, Ports, RunOutput, bulk, cluster_with, exclusive, ok, run, run_command, sihai,
     wait_for, wait_voters,
 };
+use base::{OrdMap, OrdSet};
 use keyspace::rdb::file::{Item, Reader};
 use resp::Frame;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const LIBRARY: &str = "#!lua name=kept\nredis.register_function('seven', function() return 7 end)";
 
 /// Every file below a directory, with its checksum.
-fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
+fn checksums(dir: &Path) -> OrdMap<PathBuf, u32> {
     let of_entry = |path: PathBuf| match path.is_dir() {
         true => checksums(&path),
         false => [(path.clone(), crc32c::crc32c(&fs::read(path).expect("it can be read")))].into(),
@@ -28,8 +28,8 @@ fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
 }
 
 /// The keys of an RDB file, each as `DATABASE KEY`.
-pub(super) fn exported_keys(path: &str) -> BTreeSet<String> {
-    let (mut reader, mut keys) = (Reader::new(), BTreeSet::new());
+pub(super) fn exported_keys(path: &str) -> OrdSet<String> {
+    let (mut reader, mut keys) = (Reader::new(), OrdSet::new());
     reader.feed(&fs::read(path).expect("it was written"));
     reader.finish();
     while let Some(item) = reader.next_item().expect("the file is valid") {
@@ -194,8 +194,7 @@ fn single_node_loses_only_its_corrupt_record() {
         3,
         "is unreadable, and those writes are lost",
     );
-    let all_but_one: BTreeSet<String> =
-        (0..40).filter(|at| *at != 5).map(|at| format!("0 key-{at}")).collect();
+    let all_but_one: OrdSet<String> = (0..40).filter(|at| *at != 5).map(|at| format!("0 key-{at}")).collect();
     assert_eq!(exported_keys(&file), all_but_one);
     expect(run(&["recover", "--dir", &data, "--stop-at-corruption"]), 0, "all writes after entry");
     expect(run(&["recover", "--dir", &data, "--accept-data-loss"]), 0, "DAMAGED");

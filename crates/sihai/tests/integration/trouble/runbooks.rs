@@ -19,9 +19,8 @@ use crate::common::timing::Timing;
 use crate::common::{
     Client, Dir, Node, Ports, bulk, exclusive, format_reply, sihai_at, wait_for, wait_voters,
 };
-use base::UnixMillis;
+use base::{OrdMap, UnixMillis};
 use resp::Frame;
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -44,10 +43,10 @@ const OPENSSL_FALLBACK: &str =
 /// The machines of a runbook.
 struct Machines {
     /// Before `dir`, so that the nodes end before their directories are deleted.
-    nodes: BTreeMap<String, Node>,
-    ports: BTreeMap<&'static str, Ports>,
+    nodes: OrdMap<String, Node>,
+    ports: OrdMap<&'static str, Ports>,
     /// The `export` lines of each machine. Every command has a new shell, which first repeats them.
-    exports: BTreeMap<String, Vec<String>>,
+    exports: OrdMap<String, Vec<String>>,
     dir: Dir,
     time: UnixMillis,
 }
@@ -56,13 +55,8 @@ impl Machines {
     /// Machines with empty working directories.
     fn new(name: &str) -> Self {
         let ports = MACHINES.map(|machine| (machine, Ports::free())).into();
-        let machines = Self {
-            nodes: BTreeMap::new(),
-            ports,
-            exports: BTreeMap::new(),
-            dir: Dir::new(name),
-            time: now(),
-        };
+        let machines =
+            Self { nodes: OrdMap::new(), ports, exports: OrdMap::new(), dir: Dir::new(name), time: now() };
         for machine in MACHINES {
             fs::create_dir(machines.home(machine)).expect("it can be written");
         }

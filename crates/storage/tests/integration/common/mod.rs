@@ -1,9 +1,8 @@
 //! Shared test helpers: builders for operations, and a model of their effect.
 
 use base::log::Payload;
-use base::{Entry, GroupId, HardState, Index, Membership, ReplicaId, Rng, Term};
+use base::{Entry, GroupId, HardState, Index, Membership, OrdMap, ReplicaId, Rng, Term};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::{ChunkInfo, Op, Options, RecoveredGroup, Recovery, SnapshotId, SnapshotRecord, Store};
 
@@ -69,7 +68,7 @@ pub fn snapshot(group: GroupId, index: u64, term: u64, chunks: &[&str], reset_lo
 }
 
 /// Applies an op to the model, which predicts the result of recovery.
-pub fn apply(model: &mut BTreeMap<GroupId, RecoveredGroup>, op: &Op) {
+pub fn apply(model: &mut OrdMap<GroupId, RecoveredGroup>, op: &Op) {
     match op {
         Op::CreateReplica { group, replica } => {
             model.insert(*group, RecoveredGroup { replica: *replica, ..RecoveredGroup::default() });
@@ -102,7 +101,7 @@ pub fn apply(model: &mut BTreeMap<GroupId, RecoveredGroup>, op: &Op) {
 }
 
 /// The guaranteed part of a recovery result: partial snapshots may or may not survive.
-pub fn guaranteed(mut groups: BTreeMap<GroupId, RecoveredGroup>) -> BTreeMap<GroupId, RecoveredGroup> {
+pub fn guaranteed(mut groups: OrdMap<GroupId, RecoveredGroup>) -> OrdMap<GroupId, RecoveredGroup> {
     for group in groups.values_mut() {
         group.partial = None;
     }
@@ -116,7 +115,7 @@ pub fn last(group: &RecoveredGroup) -> (u64, u64) {
 }
 
 /// Generates a few random ops that are valid after `model`, and applies them to it.
-pub fn random_ops(rng: &mut Rng, model: &mut BTreeMap<GroupId, RecoveredGroup>, serial: &mut u64) -> Vec<Op> {
+pub fn random_ops(rng: &mut Rng, model: &mut OrdMap<GroupId, RecoveredGroup>, serial: &mut u64) -> Vec<Op> {
     let mut ops = Vec::new();
     for _ in 0..rng.between(1, 4) {
         let group = GroupId(rng.below(4) as u32);

@@ -2,8 +2,7 @@
 
 use super::store::{Action, key};
 use super::{Faults, World, ms, shard};
-use base::{GroupId, NodeId};
-use std::collections::BTreeMap;
+use base::{GroupId, NodeId, OrdMap};
 use twophase::bugs::Bugs;
 use twophase::{CoordinatorConfig, ParticipantConfig};
 
@@ -13,7 +12,7 @@ fn random_operation(world: &mut World, value: u64, keys: u64) {
     let coordinator = 1 + world.rng.below(world.coordinators.len().max(1) as u64) as u32;
     let kind = world.rng.below(10);
     let count = if kind < 3 { 1 } else { 2 + world.rng.below(2) };
-    let mut ops: BTreeMap<GroupId, Vec<Action>> = BTreeMap::new();
+    let mut ops: OrdMap<GroupId, Vec<Action>> = OrdMap::new();
     for _ in 0..count {
         let group = shard(1 + world.rng.below(world.shards.len() as u64) as u32);
         let name = key(&format!("k{}", world.rng.below(keys)));
@@ -40,7 +39,7 @@ fn random_operation(world: &mut World, value: u64, keys: u64) {
             let group = shard(1 + world.rng.below(world.shards.len() as u64) as u32);
             let name = key(&format!("k{}", world.rng.below(keys)));
             if let Some(seen) = world.peek(group, &name) {
-                let seen = BTreeMap::from([((group, name), seen)]);
+                let seen = OrdMap::from([((group, name), seen)]);
                 let pause = world.rng.below(15);
                 world.run(ms(pause));
                 world.begin_checked(coordinator, ops, seen);

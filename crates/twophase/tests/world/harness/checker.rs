@@ -2,8 +2,9 @@
 //! (Adya, 1999; Alvaro and Kingsbury's Elle, 2020). Every value is appended once, so a list reveals the order
 //! of its writes.
 
+use base::{OrdMap, OrdSet};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// One transaction as its client saw it.
 #[derive(Clone, Debug)]
@@ -22,14 +23,14 @@ pub struct Observed {
 /// state.
 pub fn check_strictly_serializable(
     all: &[Observed],
-    final_lists: &BTreeMap<Bytes, Vec<u64>>,
+    final_lists: &OrdMap<Bytes, Vec<u64>>,
 ) -> Result<(), String> {
-    let writer: BTreeMap<u64, usize> = all
+    let writer: OrdMap<u64, usize> = all
         .iter()
         .enumerate()
         .flat_map(|(at, observed)| observed.appends.iter().map(move |(_, value)| (*value, at)))
         .collect();
-    let mut edges: Vec<BTreeSet<usize>> = vec![BTreeSet::new(); all.len()];
+    let mut edges: Vec<OrdSet<usize>> = vec![OrdSet::new(); all.len()];
     let mut edge = |from: usize, to: usize| {
         if from != to {
             edges[from].insert(to);
@@ -101,9 +102,9 @@ pub fn check_strictly_serializable(
 }
 
 /// The shortest cycle through a transaction.
-fn shortest_cycle(start: usize, edges: &[BTreeSet<usize>]) -> Option<Vec<usize>> {
+fn shortest_cycle(start: usize, edges: &[OrdSet<usize>]) -> Option<Vec<usize>> {
     let mut paths = VecDeque::from([vec![start]]);
-    let mut seen = BTreeSet::new();
+    let mut seen = OrdSet::new();
     while let Some(path) = paths.pop_front() {
         for next in &edges[*path.last()?] {
             if *next == start {

@@ -3,14 +3,13 @@
 use super::checker::{Observed, check_strictly_serializable};
 use super::store::{Action, DB, decode_result, encode, locks_of};
 use super::{World, ms};
-use base::{GroupId, NodeId, Revision, Time};
+use base::{GroupId, NodeId, OrdMap, Revision, Time};
 use bytes::Bytes;
-use std::collections::BTreeMap;
 use twophase::coordinator::Input;
 use twophase::{Check, Lock, Locks, Mode, Outcome, Part};
 
 /// A client's actions, by shard.
-pub type ShardOps = BTreeMap<GroupId, Vec<Action>>;
+pub type ShardOps = OrdMap<GroupId, Vec<Action>>;
 
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -31,7 +30,7 @@ pub fn part(actions: &[Action]) -> Part {
 impl World {
     /// Starts a transaction.
     pub fn begin(&mut self, coordinator: u32, ops: ShardOps) -> u64 {
-        self.begin_checked(coordinator, ops, BTreeMap::new())
+        self.begin_checked(coordinator, ops, OrdMap::new())
     }
 
     /// Starts a transaction that validates the versions of earlier reads.
@@ -39,9 +38,9 @@ impl World {
         &mut self,
         coordinator: u32,
         ops: ShardOps,
-        seen: BTreeMap<(GroupId, Bytes), (Vec<u64>, u64)>,
+        seen: OrdMap<(GroupId, Bytes), (Vec<u64>, u64)>,
     ) -> u64 {
-        let mut parts: BTreeMap<GroupId, Part> =
+        let mut parts: OrdMap<GroupId, Part> =
             ops.iter().map(|(group, actions)| (*group, part(actions))).collect();
         for ((group, key), (_, version)) in &seen {
             let part = parts.entry(*group).or_default();
@@ -101,7 +100,7 @@ impl World {
 
     /// Runs a single-shard command, outside two-phase commit.
     pub fn single_shard(&mut self, group: GroupId, actions: Vec<Action>) -> u64 {
-        let ticket = self.add_client(BTreeMap::from([(group, actions.clone())]));
+        let ticket = self.add_client(OrdMap::from([(group, actions.clone())]));
         self.handle_single_shard(group, ticket, actions);
         ticket
     }
@@ -119,7 +118,7 @@ impl World {
         if let Some(client) = self.clients.get_mut(&ticket) {
             client.ended = Some(now);
             client.steps = steps;
-            client.outcome = Some(Outcome::Done(BTreeMap::from([(group, result)])));
+            client.outcome = Some(Outcome::Done(OrdMap::from([(group, result)])));
         }
     }
 
@@ -174,7 +173,7 @@ impl World {
 
     /// Checks that the outcomes match the final state and that the history is strictly serializable.
     pub fn check_history(&mut self) {
-        let mut final_lists = BTreeMap::new();
+        let mut final_lists = OrdMap::new();
         for (group, shard) in &self.shards {
             for (key, (list, _)) in &shard.store.lists {
                 final_lists.insert(name_of(*group, key), list.clone());
@@ -235,7 +234,7 @@ fn appends(ops: &ShardOps) -> impl Iterator<Item = (Bytes, u64)> + '_ {
 }
 
 /// The lists that a transaction read, by key.
-fn reads_of(ops: &ShardOps, results: &BTreeMap<GroupId, Bytes>) -> Vec<(Bytes, Vec<u64>)> {
+fn reads_of(ops: &ShardOps, results: &OrdMap<GroupId, Bytes>) -> Vec<(Bytes, Vec<u64>)> {
     let mut reads = Vec::new();
     for (group, actions) in ops {
         let Some(result) = results.get(group) else { continue };

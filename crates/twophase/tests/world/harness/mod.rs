@@ -9,11 +9,10 @@ pub mod shards;
 pub mod store;
 
 use base::codec::{Decode, Encode};
-use base::{Core, Duration, GroupId, NodeId, Outbox, Rng, SessionId, Time, UnixMillis};
+use base::{Core, Duration, GroupId, NodeId, OrdMap, OrdSet, Outbox, Rng, SessionId, Time, UnixMillis};
 use bytes::Bytes;
 use clients::Client;
 use shards::SimShard;
-use std::collections::{BTreeMap, BTreeSet};
 use twophase::bugs::Bugs;
 use twophase::coordinator::{Effect, Input};
 use twophase::{Coordinator, CoordinatorConfig, Operation, Outcome, Reply, Request, Requester, TxId};
@@ -75,11 +74,11 @@ pub struct World {
     /// The permille of the windows that no lease covers, and that must be validated.
     pub unleased: u64,
     pub bugs: Bugs,
-    pub shards: BTreeMap<GroupId, SimShard>,
-    pub coordinators: BTreeMap<NodeId, Coordinator>,
-    incarnations: BTreeMap<NodeId, u64>,
-    pub clients: BTreeMap<u64, Client>,
-    events: BTreeMap<(Time, u64), Event>,
+    pub shards: OrdMap<GroupId, SimShard>,
+    pub coordinators: OrdMap<NodeId, Coordinator>,
+    incarnations: OrdMap<NodeId, u64>,
+    pub clients: OrdMap<u64, Client>,
+    events: OrdMap<(Time, u64), Event>,
     calls: Vec<Option<Call>>,
     next_event: u64,
     next_ticket: u64,
@@ -94,12 +93,12 @@ pub struct World {
     /// Everything that was sent and not lost, in order.
     pub sent: Vec<(Time, Sent)>,
     /// Shards that no message reaches or leaves.
-    pub isolated: BTreeSet<GroupId>,
+    pub isolated: OrdSet<GroupId>,
     filters: Vec<Filter>,
     held_back: Vec<Sent>,
     /// The journaled steps of each transaction on each shard, and how much of each journal that covers.
-    outcomes: BTreeMap<TxId, BTreeMap<GroupId, Vec<store::Step>>>,
-    journal_checked: BTreeMap<GroupId, usize>,
+    outcomes: OrdMap<TxId, OrdMap<GroupId, Vec<store::Step>>>,
+    journal_checked: OrdMap<GroupId, usize>,
     pub configure_shard: fn(&mut twophase::ParticipantConfig),
     pub configure_coordinator: fn(&mut CoordinatorConfig),
 }
@@ -125,11 +124,11 @@ impl World {
             refused: 0,
             unleased: 0,
             bugs,
-            shards: BTreeMap::new(),
-            coordinators: BTreeMap::new(),
-            incarnations: BTreeMap::new(),
-            clients: BTreeMap::new(),
-            events: BTreeMap::new(),
+            shards: OrdMap::new(),
+            coordinators: OrdMap::new(),
+            incarnations: OrdMap::new(),
+            clients: OrdMap::new(),
+            events: OrdMap::new(),
             calls: Vec::new(),
             next_event: 0,
             next_ticket: 0,
@@ -138,11 +137,11 @@ impl World {
             tolerant: false,
             wall_at_start: 10_000_000_000,
             sent: Vec::new(),
-            isolated: BTreeSet::new(),
+            isolated: OrdSet::new(),
             filters: Vec::new(),
             held_back: Vec::new(),
-            outcomes: BTreeMap::new(),
-            journal_checked: BTreeMap::new(),
+            outcomes: OrdMap::new(),
+            journal_checked: OrdMap::new(),
             configure_shard,
             configure_coordinator,
         };

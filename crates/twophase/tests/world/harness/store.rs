@@ -1,9 +1,8 @@
 //! A test shard of append-only lists, with a journal for the checkers.
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, Revision, SessionId};
+use base::{DatabaseId, OrdMap, OrdSet, Revision, SessionId};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
 use twophase::{Lock, Locks, Mode, Shard, TxId};
 
 pub const DB: DatabaseId = DatabaseId(0);
@@ -88,11 +87,11 @@ pub type Versioned = (Vec<u64>, u64);
 
 #[derive(Clone, Debug, Default)]
 pub struct Store {
-    pub lists: BTreeMap<Bytes, Versioned>,
+    pub lists: OrdMap<Bytes, Versioned>,
     revision: u64,
     /// The appended values that subscribers were notified of.
     pub notified: Vec<u64>,
-    pub evicted: BTreeSet<SessionId>,
+    pub evicted: OrdSet<SessionId>,
     /// All executions, commits and reverts, in order.
     pub journal: Vec<(TxId, Step)>,
 }

@@ -8,9 +8,8 @@ use crate::compatibility::log::{SHARDS, StoredGroup, digests};
 use crate::compatibility::names::Names;
 use crate::compatibility::requests::{SINCE_0_2_0, fill, prepare_0_2_0};
 use crate::compatibility::{Release, call, elements, render, succeed, texts};
-use base::{Payload, Rng};
+use base::{OrdSet, Payload, Rng};
 use shard::op::BatchReader;
-use std::collections::BTreeSet;
 use std::path::Path;
 
 const REQUESTS: usize = 1500;
@@ -40,7 +39,7 @@ fn record_log() {
 }
 
 fn send_requests(client: &mut Client) {
-    let (mut rng, mut failing) = (Rng::new(1), BTreeSet::from_iter(SINCE_0_2_0));
+    let (mut rng, mut failing) = (Rng::new(1), OrdSet::from_iter(SINCE_0_2_0));
     for _ in 0..REQUESTS {
         let template = rng.pick(SINCE_0_2_0).expect("there are some");
         let prefix = if rng.below(4) == 0 { format!("EVAL {SCRIPT} 0 ") } else { String::new() };

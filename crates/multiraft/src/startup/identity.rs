@@ -306,7 +306,7 @@ mod tests {
             (&fresh, "00000000 0000000000000000 00000000 00 01000000 07000000 03000000 623a31"),
         ] {
             let bytes = metadata.encode();
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex = base::text::hex(&bytes);
             assert_eq!(hex, golden.replace(' ', ""));
             assert_eq!(LocalMetadata::decode(bytes).as_ref(), Ok(metadata));
         }

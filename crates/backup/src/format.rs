@@ -241,26 +241,20 @@ base::codec!(Mark { time, indexes, committed, revision });
 
 base::codec!(Manifest { cluster, mark, parts, available_from, omitted });
 
+base::enum_codec!(Owner, "the kind of a backup's part", {
+    1 => Group(group),
+    2 => Node(node),
+});
+
 impl Encode for Part {
     fn encode(&self, to: &mut Encoder<'_>) {
-        let (kind, id) = match self.owner {
-            Owner::Group(group) => (1, group.0),
-            Owner::Node(node) => (2, node.0),
-        };
-        to.u8(kind);
-        to.u32(id);
-        to.u32(self.blocks);
-        to.u64(self.bytes);
+        (self.owner, self.blocks, self.bytes).encode(to);
     }
 }
 
 impl Decode for Part {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let owner = match from.u8()? {
-            1 => Owner::Group(GroupId(from.u32()?)),
-            2 => Owner::Node(NodeId(from.u32()?)),
-            _ => return Err(DecodeError::Invalid("the kind of a backup's part")),
-        };
+        let owner = Owner::decode(from)?;
         match from.u32()? {
             blocks @ ..=BLOCKS_MAX => Ok(Self { owner, blocks, bytes: from.u64()? }),
             _ => Err(DecodeError::Invalid("the number of a part's blocks")),

@@ -93,63 +93,16 @@ impl fmt::Display for ArchiveError {
     }
 }
 
-impl Encode for ArchiveRequest {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.id);
-        self.location.encode(to);
-        match &self.action {
-            ArchiveAction::Create(name) => {
-                to.u8(1);
-                to.str(name);
-            }
-            ArchiveAction::Expect(name) => {
-                to.u8(2);
-                to.str(name);
-            }
-            ArchiveAction::Append { after, object } => {
-                to.u8(3);
-                to.str(after);
-                to.option(object.as_ref());
-            }
-            ArchiveAction::Audit(Extent { series, full_at, segments }) => {
-                to.u8(4);
-                to.str(series);
-                to.option(full_at.map(|at| at.0).as_ref());
-                to.u64(*segments);
-            }
-            ArchiveAction::Prune { cluster, cutoff } => {
-                to.u8(5);
-                to.u64(*cluster as u64);
-                to.u64((cluster >> 64) as u64);
-                to.u64(cutoff.0);
-            }
-        }
-    }
-}
+base::enum_codec!(ArchiveAction, "the kind of a request to a store", {
+    1 => Create(name),
+    2 => Expect(name),
+    3 => Append { after, object },
+    4 => Audit(extent),
+    5 => Prune { cluster, cutoff },
+});
 
-impl Decode for ArchiveRequest {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (id, location) = (from.u64()?, Location::decode(from)?);
-        let action = match from.u8()? {
-            1 => ArchiveAction::Create(from.string()?),
-            2 => ArchiveAction::Expect(from.string()?),
-            3 => ArchiveAction::Append { after: from.string()?, object: from.option()? },
-            4 => ArchiveAction::Audit(Extent {
-                series: from.string()?,
-                full_at: from.option()?.map(UnixMillis),
-                segments: from.u64()?,
-            }),
-            5 => ArchiveAction::Prune {
-                cluster: u128::from(from.u64()?) | u128::from(from.u64()?) << 64,
-                cutoff: UnixMillis(from.u64()?),
-            },
-            _ => return Err(DecodeError::Invalid("the kind of a request to a store")),
-        };
-        Ok(Self { id, location, action })
-    }
-}
-
-base::codec!(Object { name, pieces });
+base::codec!(ArchiveRequest { id, location, action }, Object { name, pieces });
+base::codec!(Extent { series, full_at, segments });
 
 impl Encode for ArchiveError {
     fn encode(&self, to: &mut Encoder<'_>) {

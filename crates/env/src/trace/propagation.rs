@@ -114,45 +114,12 @@ impl Env {
     }
 }
 
-impl Encode for SpanId {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            SpanId::Request { session, id } | SpanId::Run { session, sequence: id } => {
-                to.u8(if matches!(self, SpanId::Run { .. }) { 4 } else { 1 });
-                to.u32(session.node.0);
-                to.u64(session.incarnation);
-                to.u64(*id);
-            }
-            SpanId::Transaction(id) => {
-                to.u8(2);
-                id.encode(to);
-            }
-            SpanId::Read(id) => {
-                to.u8(3);
-                id.encode(to);
-            }
-        }
-    }
-}
-
-impl Decode for SpanId {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            kind @ (1 | 4) => {
-                let session = SessionId { node: NodeId(from.u32()?), incarnation: from.u64()? };
-                let id = from.u64()?;
-                if kind == 1 {
-                    SpanId::Request { session, id }
-                } else {
-                    SpanId::Run { session, sequence: id }
-                }
-            }
-            2 => SpanId::Transaction(TxId::decode(from)?),
-            3 => SpanId::Read(ReadId::decode(from)?),
-            _ => return Err(DecodeError::Invalid("a trace span's kind")),
-        })
-    }
-}
+base::enum_codec!(SpanId, "a trace span's kind", {
+    1 => Request { session, id },
+    2 => Transaction(id),
+    3 => Read(id),
+    4 => Run { session, sequence },
+});
 
 /// Stands for an event that concerns no group.
 const NO_GROUP: u32 = u32::MAX;
@@ -180,7 +147,7 @@ impl SpanId {
 
 impl Encode for TraceEvent {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(u64::try_from(self.after.as_nanos()).unwrap_or(u64::MAX));
+        self.after.encode(to);
         to.u8(self.kind as u8);
         to.u64(self.number);
     }
@@ -188,7 +155,7 @@ impl Encode for TraceEvent {
 
 impl Decode for TraceEvent {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (after, code) = (Duration::from_nanos(from.u64()?), from.u8()?);
+        let (after, code) = (Duration::decode(from)?, from.u8()?);
         let kind = Kind::ALL.iter().copied().find(|kind| *kind as u8 == code);
         let kind = kind.ok_or(DecodeError::Invalid("a trace event's kind"))?;
         Ok(Self { after, node: NodeId::NONE, group: None, kind, number: from.u64()? })

@@ -2,7 +2,6 @@
 //! fails its barrier, or the next round of requests replaces it.
 
 use crate::archive::{ArchiveError, ArchiveRequest};
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Entry, GroupId, Index, Revision};
 use catalog::backup::BackupPlan;
 use storage::SnapshotId;
@@ -140,130 +139,31 @@ impl BackupMessage {
     }
 }
 
-impl Encode for BackupMessage {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Self::Hold { barrier, snapshots, local } => {
-                to.u8(1);
-                to.u64(*barrier);
-                to.bool(*snapshots);
-                to.bool(*local);
-            }
-            Self::Held { barrier, groups } => {
-                to.u8(2);
-                to.u64(*barrier);
-                to.list(groups.iter());
-            }
-            Self::Release { barrier, in_doubt } => {
-                to.u8(3);
-                to.u64(*barrier);
-                to.list(in_doubt.iter());
-            }
-            Self::Released { barrier, groups } => {
-                to.u8(4);
-                to.u64(*barrier);
-                to.list(groups.iter());
-            }
-            Self::Abort(barrier) => {
-                to.u8(5);
-                to.u64(*barrier);
-            }
-            Self::Pin(snapshots) | Self::Pinned(snapshots) => {
-                to.u8(if matches!(self, Self::Pin(_)) { 6 } else { 7 });
-                to.list(snapshots.iter());
-            }
-            Self::Fetch(ranges) | Self::Fetched(ranges) => {
-                to.u8(if matches!(self, Self::Fetch(_)) { 8 } else { 9 });
-                to.list(ranges.iter());
-            }
-            Self::Check(plan) => {
-                to.u8(10);
-                plan.encode(to);
-            }
-            Self::Checked(plan, error) => {
-                to.u8(11);
-                to.u64(*plan);
-                to.option(error.as_ref());
-            }
-            Self::Relay(request) => {
-                to.u8(12);
-                request.encode(to);
-            }
-            Self::Relayed(request, error) => {
-                to.u8(13);
-                to.u64(*request);
-                to.option(error.as_ref());
-            }
-        }
-    }
-}
+base::enum_codec!(BackupMessage, "a backup message's kind", {
+    1 => Hold { barrier, snapshots, local },
+    2 => Held { barrier, groups },
+    3 => Release { barrier, in_doubt },
+    4 => Released { barrier, groups },
+    5 => Abort(barrier),
+    6 => Pin(snapshots),
+    7 => Pinned(snapshots),
+    8 => Fetch(ranges),
+    9 => Fetched(ranges),
+    10 => Check(plan),
+    11 => Checked(plan, error),
+    12 => Relay(request),
+    13 => Relayed(request, error),
+});
 
-impl Decode for BackupMessage {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Self::Hold { barrier: from.u64()?, snapshots: from.bool()?, local: from.bool()? },
-            2 => Self::Held { barrier: from.u64()?, groups: from.list()? },
-            3 => Self::Release { barrier: from.u64()?, in_doubt: from.list()? },
-            4 => Self::Released { barrier: from.u64()?, groups: from.list()? },
-            5 => Self::Abort(from.u64()?),
-            6 => Self::Pin(from.list()?),
-            7 => Self::Pinned(from.list()?),
-            8 => Self::Fetch(from.list()?),
-            9 => Self::Fetched(from.list()?),
-            10 => Self::Check(BackupPlan::decode(from)?),
-            11 => Self::Checked(from.u64()?, from.option()?),
-            12 => Self::Relay(ArchiveRequest::decode(from)?),
-            13 => Self::Relayed(from.u64()?, from.option()?),
-            _ => return Err(DecodeError::Invalid("a backup message's kind")),
-        })
-    }
-}
+base::codec!(
+    HeldGroup { group, applied, revision, bytes, can_snapshot, prepared },
+    ReleasedGroup { group, applied, committed },
+    PinnedSnapshot { group, id, state },
+    EntryRange { group, first, entries },
+);
 
-base::codec!(HeldGroup { group, applied, revision, bytes, can_snapshot, prepared });
-
-base::codec!(ReleasedGroup { group, applied, committed });
-
-impl Encode for PinnedSnapshot {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.group.0);
-        self.id.encode(to);
-        match self.state {
-            SnapshotState::Writing => to.u8(1),
-            SnapshotState::Complete { chunks, bytes } => {
-                to.u8(2);
-                to.u32(chunks);
-                to.u64(bytes);
-            }
-            SnapshotState::Gone => to.u8(3),
-        }
-    }
-}
-
-impl Decode for PinnedSnapshot {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (group, id) = (GroupId(from.u32()?), SnapshotId::decode(from)?);
-        let state = match from.u8()? {
-            1 => SnapshotState::Writing,
-            2 => SnapshotState::Complete { chunks: from.u32()?, bytes: from.u64()? },
-            3 => SnapshotState::Gone,
-            _ => return Err(DecodeError::Invalid("the state of a snapshot")),
-        };
-        Ok(Self { group, id, state })
-    }
-}
-
-impl Encode for EntryRange {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.group.0);
-        to.u64(self.first.0);
-        to.bool(self.entries.is_some());
-        self.entries.iter().for_each(|entries| to.list(entries.iter()));
-    }
-}
-
-impl Decode for EntryRange {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (group, first) = (GroupId(from.u32()?), Index(from.u64()?));
-        Ok(Self { group, first, entries: if from.bool()? { Some(from.list()?) } else { None } })
-    }
-}
+base::enum_codec!(SnapshotState, "the state of a snapshot", {
+    1 => Writing,
+    2 => Complete { chunks, bytes },
+    3 => Gone,
+});

@@ -1,7 +1,6 @@
 //! Messages that go to all nodes at once: pub/sub, and acknowledgements of catalog changes.
 
 use base::Index;
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use resp::Writer;
 
@@ -119,78 +118,20 @@ impl BroadcastResponse {
 
 base::codec!(BroadcastSerial { incarnation, number });
 
-impl Encode for Kind {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(match self {
-            Kind::Channel => 1,
-            Kind::Pattern => 2,
-            Kind::Sharded => 3,
-        });
-    }
-}
+base::enum_codec!(Kind, "a kind of channel", {
+    1 => Channel,
+    2 => Pattern,
+    3 => Sharded,
+});
 
-impl Decode for Kind {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        match from.u8()? {
-            1 => Ok(Kind::Channel),
-            2 => Ok(Kind::Pattern),
-            3 => Ok(Kind::Sharded),
-            _ => Err(DecodeError::Invalid("a kind of channel")),
-        }
-    }
-}
-
-impl Encode for BroadcastRequest {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            BroadcastRequest::Publish { sharded, channel, message } => {
-                to.u8(1);
-                to.bool(*sharded);
-                to.bytes(channel);
-                to.bytes(message);
-            }
-            BroadcastRequest::Names { kind, pattern } => {
-                to.u8(2);
-                kind.encode(to);
-                to.option(pattern.as_ref());
-            }
-            BroadcastRequest::Counts { kind, names } => {
-                to.u8(3);
-                kind.encode(to);
-                to.list(names.iter());
-            }
-            BroadcastRequest::CatalogApplied(index) => {
-                to.u8(4);
-                to.u64(index.0);
-            }
-            BroadcastRequest::Receivers { sharded, channel } => {
-                to.u8(5);
-                to.bool(*sharded);
-                to.bytes(channel);
-            }
-            BroadcastRequest::EventsLost => to.u8(6),
-            BroadcastRequest::End => to.u8(7),
-        }
-    }
-}
-
-impl Decode for BroadcastRequest {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => BroadcastRequest::Publish {
-                sharded: from.bool()?,
-                channel: from.bytes()?,
-                message: from.bytes()?,
-            },
-            2 => BroadcastRequest::Names { kind: Kind::decode(from)?, pattern: from.option()? },
-            3 => BroadcastRequest::Counts { kind: Kind::decode(from)?, names: from.list()? },
-            4 => BroadcastRequest::CatalogApplied(Index(from.u64()?)),
-            5 => BroadcastRequest::Receivers { sharded: from.bool()?, channel: from.bytes()? },
-            6 => BroadcastRequest::EventsLost,
-            7 => BroadcastRequest::End,
-            _ => return Err(DecodeError::Invalid("a broadcast request")),
-        })
-    }
-}
+base::enum_codec!(BroadcastRequest, "a broadcast request", {
+    1 => Publish { sharded, channel, message },
+    2 => Names { kind, pattern },
+    3 => Counts { kind, names },
+    4 => CatalogApplied(index),
+    5 => Receivers { sharded, channel },
+    6 => EventsLost,
+    7 => End,
+});
 
 base::codec!(BroadcastResponse { names, counts });

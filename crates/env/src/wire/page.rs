@@ -1,6 +1,5 @@
 //! The request to run a map function on one page of a shard's keys, and its result.
 
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
 use base::{DatabaseId, GroupId, SessionId};
 use bytes::Bytes;
@@ -53,37 +52,8 @@ base::codec!(PageId { session, id, group, from });
 
 base::codec!(PageRequest { page, database, library, function, arguments });
 
-impl Encode for PageResult {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            PageResult::Done { value, next } => {
-                to.u8(1);
-                to.bytes(value);
-                to.bool(next.is_some());
-                if let Some(next) = next {
-                    next.encode(to);
-                }
-            }
-            PageResult::Failed(error) => {
-                to.u8(2);
-                to.bytes(error);
-            }
-            PageResult::Retry => to.u8(3),
-        }
-    }
-}
-
-impl Decode for PageResult {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => {
-                let value = from.bytes()?;
-                let next = from.option()?;
-                PageResult::Done { value, next }
-            }
-            2 => PageResult::Failed(from.bytes()?),
-            3 => PageResult::Retry,
-            _ => return Err(DecodeError::Invalid("a page result")),
-        })
-    }
-}
+base::enum_codec!(PageResult, "a page result", {
+    1 => Done { value, next },
+    2 => Failed(error),
+    3 => Retry,
+});

@@ -1,7 +1,6 @@
 //! The messages of reads at followers, and of cross-shard reads that a far gateway delegates
 //! (`docs/decisions/0058-follower-reads.md`).
 
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Acknowledgement, GroupId, Index, Term, UnixMillis};
 use bytes::Bytes;
 use keyspace::usage::Access;
@@ -71,50 +70,14 @@ pub struct Delegation {
     pub parts: Vec<(GroupId, Bytes)>,
 }
 
-impl Encode for ReadMessage {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Self::GrantRequest(id, groups) => {
-                (1u8, *id).encode(to);
-                groups.encode(to);
-            }
-            Self::Grant(grant) => {
-                to.u8(2);
-                grant.encode(to);
-            }
-            Self::Accesses(group, accesses) => {
-                (3u8, *group).encode(to);
-                accesses.encode(to);
-            }
-            Self::Delegation(delegation) => {
-                to.u8(4);
-                delegation.encode(to);
-            }
-            Self::DelegationReply(id, replies) => {
-                (5u8, *id).encode(to);
-                replies.encode(to);
-            }
-            Self::AcknowledgingRequest(id, groups) => {
-                (6u8, *id).encode(to);
-                groups.encode(to);
-            }
-        }
-    }
-}
-
-impl Decode for ReadMessage {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Self::GrantRequest(Decode::decode(from)?, from.list()?),
-            2 => Self::Grant(Decode::decode(from)?),
-            3 => Self::Accesses(Decode::decode(from)?, from.list()?),
-            4 => Self::Delegation(Decode::decode(from)?),
-            5 => Self::DelegationReply(Decode::decode(from)?, from.option()?),
-            6 => Self::AcknowledgingRequest(Decode::decode(from)?, from.list()?),
-            _ => return Err(DecodeError::Invalid("a message about reads")),
-        })
-    }
-}
+base::enum_codec!(ReadMessage, "a message about reads", {
+    1 => GrantRequest(id, groups),
+    2 => Grant(grant),
+    3 => Accesses(group, accesses),
+    4 => Delegation(delegation),
+    5 => DelegationReply(id, replies),
+    6 => AcknowledgingRequest(id, groups),
+});
 
 base::codec!(RequestId { incarnation, number }, Delegation { id, is_costly, parts });
 base::codec!(Grant { id, catalog, points }, Point { index, term, time, is_time_current, has_woken });

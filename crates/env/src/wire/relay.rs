@@ -100,57 +100,27 @@ impl Decode for Position {
     }
 }
 
-impl Encode for Fetch {
+base::codec!(Fetch { origin, id, after, asked_at });
+
+impl Encode for Batch {
     fn encode(&self, to: &mut Encoder<'_>) {
-        self.origin.encode(to);
-        to.option(self.id.as_ref());
-        to.u64(self.after);
-        to.u64(self.asked_at.as_nanos());
+        self.fetch.encode(to);
+        self.position.encode(to);
+        // Rounded up, so that relaying in a circle never makes a report newer.
+        put_age(to, self.confirmed_ago + Duration::from_nanos(999_999));
+        self.messages.encode(to);
     }
 }
 
-impl Decode for Fetch {
+impl Decode for Batch {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let origin = NodeId::decode(from)?;
-        Ok(Self { origin, id: from.option()?, after: from.u64()?, asked_at: Time::from_nanos(from.u64()?) })
+        let (fetch, position) = (Fetch::decode(from)?, Position::decode(from)?);
+        Ok(Self { fetch, position, confirmed_ago: age(from)?, messages: from.list()? })
     }
 }
 
-impl Encode for RelayMessage {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            RelayMessage::Position(position) => {
-                to.u8(1);
-                position.encode(to);
-            }
-            RelayMessage::Fetch(fetch) => {
-                to.u8(2);
-                fetch.encode(to);
-            }
-            RelayMessage::Batch(batch) => {
-                to.u8(3);
-                batch.fetch.encode(to);
-                batch.position.encode(to);
-                // Rounded up, so that relaying in a circle never makes a report newer.
-                put_age(to, batch.confirmed_ago + Duration::from_nanos(999_999));
-                to.list(batch.messages.iter());
-            }
-        }
-    }
-}
-
-impl Decode for RelayMessage {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => RelayMessage::Position(Position::decode(from)?),
-            2 => RelayMessage::Fetch(Fetch::decode(from)?),
-            3 => RelayMessage::Batch(Batch {
-                fetch: Fetch::decode(from)?,
-                position: Position::decode(from)?,
-                confirmed_ago: age(from)?,
-                messages: from.list()?,
-            }),
-            _ => return Err(DecodeError::Invalid("a relay message")),
-        })
-    }
-}
+base::enum_codec!(RelayMessage, "a relay message", {
+    1 => Position(position),
+    2 => Fetch(fetch),
+    3 => Batch(batch),
+});

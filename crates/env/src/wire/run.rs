@@ -1,7 +1,7 @@
 //! The request to execute scripts or cross-shard commands at a shard's leader, and its reply.
 
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, Index, NodeId, SessionId};
+use base::codec::{Decode, DecodeError, Decoder, Encoder};
+use base::{GroupId, Index, SessionId};
 use bytes::Bytes;
 use shard::op::RequestId;
 use shard::scripting::step::StepResult;
@@ -71,37 +71,13 @@ impl Decode for RunResults {
 
 base::codec!(RunRequest { group, id, catalog_index, user, steps });
 
-impl Encode for RunReply {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u32(self.group.0);
-        to.u32(self.session.node.0);
-        to.u64(self.session.incarnation);
-        to.u64(self.sequence);
-        match &self.outcome {
-            RunOutcome::Done(results) => {
-                to.u8(1);
-                to.bytes(results);
-            }
-            RunOutcome::UnknownSource => to.u8(2),
-            RunOutcome::Unknown => to.u8(3),
-        }
-    }
-}
+base::codec!(RunReply { group, session, sequence, outcome });
 
-impl Decode for RunReply {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let group = GroupId(from.u32()?);
-        let (session, sequence) =
-            (SessionId { node: NodeId(from.u32()?), incarnation: from.u64()? }, from.u64()?);
-        let outcome = match from.u8()? {
-            1 => RunOutcome::Done(from.bytes()?),
-            2 => RunOutcome::UnknownSource,
-            3 => RunOutcome::Unknown,
-            _ => return Err(DecodeError::Invalid("the outcome of a run")),
-        };
-        Ok(Self { group, session, sequence, outcome })
-    }
-}
+base::enum_codec!(RunOutcome, "the outcome of a run", {
+    1 => Done(results),
+    2 => UnknownSource,
+    3 => Unknown,
+});
 
 #[cfg(test)]
 mod tests {

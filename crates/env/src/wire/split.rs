@@ -1,6 +1,5 @@
 //! The messages by which a shard's leader has the gateways pause for a split.
 
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use catalog::state::splits::OpenSplit;
 
 /// A step of one attempt to split a shard.
@@ -25,31 +24,11 @@ pub enum SplitStep {
     Release,
 }
 
-impl Encode for SplitMessage {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.attempt);
-        match self.step {
-            SplitStep::Hold(split) => {
-                to.u8(1);
-                split.encode(to);
-            }
-            SplitStep::Drained => to.u8(2),
-            SplitStep::Busy => to.u8(3),
-            SplitStep::Release => to.u8(4),
-        }
-    }
-}
+base::codec!(SplitMessage { attempt, step });
 
-impl Decode for SplitMessage {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let attempt = from.u64()?;
-        let step = match from.u8()? {
-            1 => SplitStep::Hold(OpenSplit::decode(from)?),
-            2 => SplitStep::Drained,
-            3 => SplitStep::Busy,
-            4 => SplitStep::Release,
-            _ => return Err(DecodeError::Invalid("a step of a split")),
-        };
-        Ok(Self { attempt, step })
-    }
-}
+base::enum_codec!(SplitStep, "a step of a split", {
+    1 => Hold(split),
+    2 => Drained,
+    3 => Busy,
+    4 => Release,
+});

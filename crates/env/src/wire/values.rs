@@ -1,6 +1,5 @@
 //! The repair of cold values that a replica can't read.
 
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, GroupId, Index};
 use bytes::Bytes;
 
@@ -30,25 +29,10 @@ pub struct ValueRequest {
     pub checksum: u64,
 }
 
-impl Encode for ValueMessage {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Self::Request(request) => (1u8, request.clone()).encode(to),
-            Self::Reply(id, value) => (2u8, (*id, value.clone())).encode(to),
-            Self::SnapshotRequest(group, index) => (3u8, (*group, *index)).encode(to),
-        }
-    }
-}
-
-impl Decode for ValueMessage {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Self::Request(Decode::decode(from)?),
-            2 => Self::Reply(from.u64()?, from.option()?),
-            3 => Self::SnapshotRequest(Decode::decode(from)?, Decode::decode(from)?),
-            _ => return Err(DecodeError::Invalid("a message about a value")),
-        })
-    }
-}
+base::enum_codec!(ValueMessage, "a message about a value", {
+    1 => Request(request),
+    2 => Reply(id, value),
+    3 => SnapshotRequest(group, index),
+});
 
 base::codec!(ValueRequest { id, group, database, key, checksum });

@@ -37,13 +37,9 @@ impl Encode for WaitMessage {
                 encode_request(request, to);
                 to.u32(demand.count);
                 to.bool(demand.cross_shard);
-                to.bool(demand.destination.is_some());
-                demand.destination.iter().for_each(|key| encode_key(key, to));
+                demand.destination.encode(to);
             }
-            WaitMessage::Renew(digest) => {
-                to.u8(2);
-                to.u64(digest.0);
-            }
+            WaitMessage::Renew(digest) => to.tagged(2, digest.0),
             WaitMessage::Lost => to.u8(3),
         }
     }
@@ -68,28 +64,23 @@ impl Decode for WaitMessage {
     }
 }
 
-pub(super) fn encode_request(request: &WaitRequest, to: &mut Encoder<'_>) {
+fn encode_request(request: &WaitRequest, to: &mut Encoder<'_>) {
     to.u64(request.since.0);
     to.bool(request.exclusive);
     to.u32(request.keys.len() as u32);
     for (key, condition) in &request.keys {
-        encode_key(key, to);
+        key.encode(to);
         encode_condition(condition, to);
     }
 }
 
-pub(super) fn decode_request(from: &mut Decoder) -> Result<WaitRequest, DecodeError> {
+fn decode_request(from: &mut Decoder) -> Result<WaitRequest, DecodeError> {
     let (since, exclusive) = (UnixMillis(from.u64()?), from.bool()?);
     let mut keys = Vec::new();
     for _ in 0..from.u32()? {
         keys.push((decode_key(from)?, decode_condition(from)?));
     }
     Ok(WaitRequest { keys, since, exclusive })
-}
-
-fn encode_key((database, key): &DatabaseKey, to: &mut Encoder<'_>) {
-    to.u64(database.0);
-    to.bytes(key);
 }
 
 fn decode_key(from: &mut Decoder) -> Result<DatabaseKey, DecodeError> {
@@ -100,11 +91,7 @@ fn decode_key(from: &mut Decoder) -> Result<DatabaseKey, DecodeError> {
 fn encode_condition(condition: &WaitCondition, to: &mut Encoder<'_>) {
     match condition {
         WaitCondition::KeyExists => to.u8(0),
-        WaitCondition::EntryAfter(id) => {
-            to.u8(1);
-            to.u64(id.ms);
-            to.u64(id.sequence);
-        }
+        WaitCondition::EntryAfter(id) => to.tagged(1, (id.ms, id.sequence)),
         WaitCondition::Undelivered(group) => {
             to.u8(2);
             to.bytes(group);

@@ -4,7 +4,7 @@
 
 use crate::flush::timers::Timers;
 use crate::groups::{MultiRaft, Replicas};
-use base::codec::{DecodeError, Decoder, Encoder};
+use base::codec::{DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, ReplicaId};
 use bytes::Bytes;
 use catalog::member::PeerAddress;
@@ -195,11 +195,7 @@ impl LocalMetadata {
     fn encode(&self) -> Bytes {
         let mut bytes = Vec::new();
         let mut to = Encoder::new(&mut bytes);
-        to.u32(self.generations.len() as u32);
-        for (group, generation) in &self.generations {
-            to.u32(group.0);
-            to.u32(*generation);
-        }
+        self.generations.encode(&mut to);
         let unknown = Timing { election_timeout: Duration::ZERO, clock_drift_permille: 0 };
         let Timing { election_timeout, clock_drift_permille } = self.timing.unwrap_or(unknown);
         to.u64(election_timeout.as_millis() as u64);

@@ -154,7 +154,7 @@ impl Manifest {
 
 impl Part {
     /// The name of one of the snapshot's blocks, in the folder `full`.
-    pub fn block_name(&self, full: &str, block: u32) -> String {
+    pub(crate) fn block_name(&self, full: &str, block: u32) -> String {
         format!("{full}/{}-{block:06}", self.owner)
     }
 

@@ -156,7 +156,7 @@ impl<'a> Replies<'a> {
     }
 
     /// Splits off the next `count` replies of each listed shard. `counts` must be in shard order.
-    pub fn take(&mut self, counts: impl Iterator<Item = (GroupId, usize)>) -> Self {
+    pub(crate) fn take(&mut self, counts: impl Iterator<Item = (GroupId, usize)>) -> Self {
         let take = |(group, count)| {
             let all = self.rest_of(group)?;
             let after = (0..count).fold(*all, |rest, _| next_reply(rest).1);

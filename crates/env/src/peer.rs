@@ -32,7 +32,7 @@ const SILENT_CHECKS_MAX: u32 = 2;
 const RTT_SMOOTHING: u32 = 4;
 
 /// The state of another member and of the link to it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Peer {
     up: bool,
     last_activity: Time,
@@ -102,37 +102,12 @@ impl Peer {
     /// A member that isn't connected yet.
     pub fn new(now: Time) -> Self {
         Self {
-            up: false,
             last_activity: now,
-            stalled_for: Duration::ZERO,
             last_received: now,
             up_since: now,
             down_since: now,
-            health: Health::default(),
-            allowance: None,
             heartbeat_at: now,
-            long_frame_at: None,
-            large_reply_at: None,
-            version: 0,
-            clock_ahead_ms: None,
-            clock_samples: VecDeque::new(),
-            rtt: None,
-            samples_since_pong: None,
-            last_round_trips: [Duration::ZERO; 2],
-            can_lead: false,
-            serving: false,
-            removed: false,
-            active_peers: Vec::new(),
-            deaf_since: None,
-            witnessed_since: None,
-            faults: Vec::new(),
-            sentinel_port: None,
-            silent_checks: 0,
-            second_link_requested: false,
-            warned_at: None,
-            frame: Vec::new(),
-            heartbeats: RaftHeartbeats::default(),
-            replies: Default::default(),
+            ..Self::default()
         }
     }
 

@@ -47,7 +47,7 @@ pub enum TraceKey {
 
 impl TraceKey {
     /// The key for a waiter at a group, if that kind of waiter is traced.
-    pub fn of(group: GroupId, waiter: &Waiter) -> Option<Self> {
+    pub(crate) fn of(group: GroupId, waiter: &Waiter) -> Option<Self> {
         Some(match waiter {
             Waiter::Client(ticket)
             | Waiter::Catalog(ticket)
@@ -101,7 +101,7 @@ struct ActiveTrace {
 
 impl Tracer {
     /// A tracer without active traces.
-    pub fn new(me: NodeId) -> Self {
+    pub(crate) fn new(me: NodeId) -> Self {
         Self { me, active: BTreeMap::new(), keys: BTreeSet::new(), entries: BTreeMap::new(), next: 0 }
     }
 
@@ -218,7 +218,7 @@ impl Tracer {
     }
 
     /// Takes the events recorded so far. The trace stays active.
-    pub fn take(&mut self, key: TraceKey) -> Vec<TraceEvent> {
+    pub(crate) fn take(&mut self, key: TraceKey) -> Vec<TraceEvent> {
         let id = self.traces_of(key).next();
         let trace = id.and_then(|id| self.active.get_mut(&id));
         trace.map(|trace| std::mem::take(&mut trace.events)).unwrap_or_default()
@@ -275,16 +275,22 @@ impl Tracer {
     }
 }
 
-/// Records events at the current time.
+/// Records events at the current time. Most inputs meet no active trace, so the test for one is inlined.
 impl Env {
     /// Records an event of the trace behind `key`, if `key` is being traced.
+    #[inline]
     pub fn trace(&mut self, key: TraceKey, group: impl Into<Option<GroupId>>, kind: Kind, number: u64) {
-        self.tracer.record(self.now, key, group, kind, number);
+        if self.tracer.is_on() {
+            self.tracer.record(self.now, key, group, kind, number);
+        }
     }
 
     /// Records an event of the request that `waiter` waits for, if it is traced.
+    #[inline]
     pub fn trace_for(&mut self, waiter: &Waiter, group: GroupId, kind: Kind, number: u64) {
-        self.tracer.record_for(self.now, waiter, group, kind, number);
+        if self.tracer.is_on() {
+            self.tracer.record_for(self.now, waiter, group, kind, number);
+        }
     }
 
     /// Records that `node` has stored a group's entries up to `through`.
@@ -292,8 +298,19 @@ impl Env {
         self.tracer.record_stored(self.now, group, node, through);
     }
 
+    /// Makes `other` a further key of the traces of `known`.
+    #[inline]
+    pub fn alias_trace(&mut self, known: TraceKey, other: TraceKey) {
+        if self.tracer.is_on() {
+            self.tracer.alias(known, other);
+        }
+    }
+
     /// Records that an entry is committed.
+    #[inline]
     pub fn trace_committed(&mut self, group: GroupId, index: Index) {
-        self.tracer.record_committed(self.now, group, index);
+        if self.tracer.is_on() {
+            self.tracer.record_committed(self.now, group, index);
+        }
     }
 }

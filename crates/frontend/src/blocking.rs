@@ -14,6 +14,7 @@
 //! contention is retried. Only without a quorum does the client get `UNKNOWN`. The attempt is then
 //! *abandoned*: it is still awaited, and any popped elements are requeued, as for a disconnected client.
 
+use crate::args::owned_args;
 use crate::connection::Connections;
 use crate::diagnostics::slowlog::{SlowLog, is_slow};
 use crate::pubsub::Subscriptions;
@@ -257,7 +258,7 @@ impl Blocking<'_> {
             registered: false,
             cross_shard,
             spec: invocation.spec,
-            args: invocation.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
+            args: owned_args(&invocation.args),
             index,
             database: invocation.database,
             protocol: invocation.protocol,
@@ -276,9 +277,7 @@ impl Blocking<'_> {
             has_yielded: false,
             final_reply,
         };
-        if self.env.tracer().is_on() {
-            self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Blocked(id));
-        }
+        self.env.alias_trace(TraceKey::Client(ticket.client()), TraceKey::Blocked(id));
         self.blocked.by_client.insert(ticket.client(), id);
         self.blocked.commands.insert(id, command);
         let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
@@ -422,9 +421,7 @@ impl Blocking<'_> {
                     }
                 }
                 self.report_empty_attempt(id);
-                if self.env.tracer().is_on() {
-                    self.env.trace(TraceKey::Blocked(id), None, Kind::Blocks, 0);
-                }
+                self.env.trace(TraceKey::Blocked(id), None, Kind::Blocks, 0);
                 let Some(command) = self.blocked.commands.get_mut(&id) else { return };
                 if let Some(last) = command.final_reply.take() {
                     self.finish(id, &last);
@@ -485,14 +482,12 @@ impl Blocking<'_> {
     /// Moves blocked commands to the database that is now behind their selected index, after a catalog change
     /// such as SWAPDB.
     pub fn rebind_databases(&mut self) {
-        let databases = &self.raft.view().databases;
-        let database_at = |index: DatabaseIndex| databases.get(index.0 as usize).copied().flatten();
         let moved: Vec<(u64, Option<DatabaseId>)> = self
             .blocked
             .commands
             .iter()
             .filter(|(_, command)| !command.abandoned)
-            .map(|(id, command)| (*id, command, database_at(command.index)))
+            .map(|(id, command)| (*id, command, self.raft.database(command.index)))
             .filter(|(_, command, database)| *database != Some(command.database))
             .map(|(id, _, database)| (id, database))
             .collect();
@@ -517,9 +512,7 @@ impl Blocking<'_> {
 
     /// Handles a leader's wake-up for one of this node's blocked commands.
     pub fn handle_wakeup(&mut self, id: u64) {
-        if self.env.tracer().is_on() {
-            self.env.trace(TraceKey::Blocked(id), None, Kind::Offered, 0);
-        }
+        self.env.trace(TraceKey::Blocked(id), None, Kind::Offered, 0);
         match self.blocked.commands.get_mut(&id) {
             Some(command) if command.attempt_since.is_some() => command.wakeup_pending = true,
             Some(_) => self.attempt(id, true),

@@ -1,6 +1,7 @@
 //! Commands that change the catalog. A client gets its reply once this node and its responsive peers have
 //! applied the change, so that the client's next command sees the change.
 
+use crate::args::owned_args;
 use crate::catalog_size::{CatalogSize, NO_ROOM};
 use crate::connection::Connections;
 use crate::diagnostics::slowlog::SlowLog;
@@ -95,11 +96,7 @@ impl CatalogChanger<'_> {
         let client = self.connections.get(connection)?;
         client.suspend();
         let spec = client.current();
-        self.catalog_changes.requests.push((
-            ticket,
-            spec,
-            args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
-        ));
+        self.catalog_changes.requests.push((ticket, spec, owned_args(args)));
         Some(ticket)
     }
 

@@ -552,9 +552,7 @@ impl ReplySink for Connections {
     }
 
     fn unsent_bytes(&self, ticket: ReplyTicket) -> usize {
-        self.at(ticket.connection())
-            .filter(|client| client.id == ticket.client())
-            .map_or(0, Client::output_bytes)
+        self.peek(ticket).map_or(0, Client::output_bytes)
     }
 
     fn record_cold_values(&mut self, ticket: ReplyTicket) {

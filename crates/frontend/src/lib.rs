@@ -80,6 +80,7 @@
 
 #![forbid(unsafe_code)]
 
+mod args;
 mod auth;
 mod blocking;
 mod broadcast;

@@ -4,6 +4,7 @@
 //! I/O). It then deletes the keys that the target has accepted and that are unchanged since they were read. A
 //! changed key stays, and the client gets an error, so no acknowledged write is lost.
 
+use crate::args::owned_args;
 use crate::connection::Connections;
 use crate::databases::own_invocation;
 use crate::diagnostics::slowlog::SlowLog;
@@ -265,7 +266,7 @@ impl Migrator<'_> {
         let migration = Migration {
             ticket,
             spec,
-            args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
+            args: owned_args(args),
             database,
             epoch: self.swaps.client_epoch(self.connections, self.raft, connection, database),
             copies: migrate.copies,

@@ -12,6 +12,7 @@
 //! have committed, one after the other. `order` refuses a transaction if this reordering would change its
 //! result.
 
+use crate::args::owned_args;
 use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
 use crate::databases::database_index_of;
 use crate::frontend::Frontend;
@@ -325,7 +326,7 @@ impl Frontend<'_> {
         (queued.bytes, queued.args) = (queued.bytes + bytes, queued.args + args.len());
         queued.node_commands +=
             usize::from(matches!(spec.scope, Scope::Node | Scope::Connection) && !spec.is_publish());
-        queued.commands.push((spec, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
+        queued.commands.push((spec, owned_args(args)));
         self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
     }
 }

@@ -28,6 +28,7 @@
 //! - `shared_cut`: lets pipelined searches share one cut.
 //! - `cursors`: keeps the rows that clients read in pages.
 
+use crate::args::owned_args;
 use crate::connection::Connections;
 use crate::connection::reply::CommandResult;
 use crate::databases::own_invocation;
@@ -155,7 +156,7 @@ impl Frontend<'_> {
         let request =
             (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args, edition));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let args = owned_args(args);
         let epoch = self.state.swaps.client_epoch(self.connections, self.raft, connection, database);
         Ok(Prepared { spec, args, index, epoch, name, definition, request, token: self.env.rng().next_u64() })
     }

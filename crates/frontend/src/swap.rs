@@ -9,6 +9,7 @@
 //! databases runs only once its swap is *bound* to it: the swap then commits if and only if the transaction
 //! does.
 
+use crate::args::parse_number;
 use crate::catalog_change::{CatalogChanger, CatalogChanges};
 use crate::connection::Connections;
 use crate::connection::reply::{CommandResult, Reply};
@@ -24,7 +25,6 @@ use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::MultiRaft;
-use resp::number::parse_integer;
 use shard::errors::RequestError;
 use shard::op::Op;
 use shard::state_machine::mapping::last_child_of;
@@ -355,7 +355,7 @@ impl Swapper<'_> {
 
 /// Parses and checks the arguments of SWAPDB. Returns `None` if both name the same database.
 pub(crate) fn parse_swap(raft: &MultiRaft, args: &[&[u8]]) -> Result<Option<Pair>, Cow<'static, str>> {
-    let number = |arg: &[u8]| parse_integer(arg).and_then(|number| i32::try_from(number).ok());
+    let number = |arg: &[u8]| parse_number::<i32>(arg);
     let a = number(args[1]).ok_or("ERR invalid first DB index")?;
     let b = number(args[2]).ok_or("ERR invalid second DB index")?;
     let open = |number: i32| {

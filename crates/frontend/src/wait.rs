@@ -1,13 +1,13 @@
 //! WAIT and WAITAOF on available and local databases, whose writes are acknowledged before they are
 //! replicated or synced. In a consistent database both commands reply at once.
 
+use crate::args::require_number;
 use crate::connection::Connections;
 use crate::connection::reply::{CommandResult, Reply};
 use available::Replicator;
 use base::{Dot, Duration, Time};
 use bytes::Bytes;
 use catalog::state::databases::{is_available, is_consistent};
-use command::Error;
 use command::families::server::{check_waitaof, write_waitaof_reply};
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket};
@@ -177,7 +177,7 @@ impl WaitCommands<'_> {
         replicas: &[u8],
         timeout: &[u8],
     ) -> CommandResult {
-        let replicas = parse_integer(replicas).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
+        let replicas = require_number::<i64>(replicas)?;
         let deadline = parse_deadline(self.env.now(), timeout)?;
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let index = client.database();

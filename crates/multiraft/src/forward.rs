@@ -17,6 +17,7 @@
 //! known as soon as a leader is reached.
 
 use crate::shared::Context;
+use crate::submit::encoded;
 use base::{Duration, GroupId, NodeId, OrdMap, OrdSet, Time};
 use bytes::Bytes;
 use env::Env;
@@ -29,7 +30,7 @@ use env::wire::{ForwardOp, ForwardRequest};
 use lock_retries::LockRetry;
 use shard::errors::RequestError;
 use shard::nil::NIL_REPLY;
-use shard::op::{Op, encode_op};
+use shard::op::Op;
 use std::collections::VecDeque;
 
 mod lock_retries;
@@ -73,7 +74,7 @@ pub(crate) fn without_attempt(wire_id: u64) -> u64 {
 }
 
 /// This node's forwarded requests to one group.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Forwarder {
     group: GroupId,
     next_id: u64,
@@ -145,26 +146,7 @@ struct PendingRequest {
 impl Forwarder {
     /// An empty forwarder.
     pub(crate) fn new(group: GroupId) -> Self {
-        Self {
-            group,
-            next_id: 1,
-            next_sequence: 1,
-            pending: VecDeque::new(),
-            sent: 0,
-            in_flight_bytes: 0,
-            lock_retries: VecDeque::new(),
-            target: None,
-            leader_since: None,
-            replies_due: (None, 0),
-            after_gap: false,
-            resumed_at: None,
-            not_before: Time::ZERO,
-            held_up_at: Time::ZERO,
-            reads_advanced_at: Time::ZERO,
-            rewinds: 0,
-            accepted_rewind: OrdMap::new(),
-            in_doubt_until: None,
-        }
+        Self { group, next_id: 1, next_sequence: 1, ..Self::default() }
     }
 
     /// Appends a request. `since` is when its client issued it.
@@ -232,8 +214,7 @@ impl Forwarder {
     /// sequence number stays, so if the original attempt was executed, the group still returns the original
     /// reply.
     pub(crate) fn cancel_attempt(&mut self, id: u64) {
-        let mut nothing = Vec::new();
-        encode_op(&mut nothing, &Op::Reject(NIL_REPLY));
+        let nothing = encoded(&Op::Reject(NIL_REPLY));
         let is_attempt = |waiter| matches!(waiter, Waiter::Blocked { id: other, .. } if other == id);
         if let Some(pos) = self.pending.iter().position(|pending| is_attempt(pending.waiter))
             && let ForwardOp::Write { op, .. } = &mut self.pending[pos].body
@@ -625,9 +606,7 @@ impl Forwarder {
         let is_large = matches!(&outcome, Outcome::Done(reply) if reply.len() >= LARGE_REPLY_BYTES);
         if is_large && !request.is_read() && cx.shared.memory.may_grant(cx.env) {
             base::mark!("large_reply_acknowledged");
-            let mut tick = Vec::new();
-            encode_op(&mut tick, &Op::Tick);
-            self.push(Waiter::None, Request::Write(tick.into()), cx.env.now());
+            self.push(Waiter::None, Request::Write(encoded(&Op::Tick).into()), cx.env.now());
         }
         cx.complete(self.group, request.waiter, outcome);
     }

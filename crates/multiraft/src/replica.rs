@@ -50,6 +50,7 @@ use crate::forward::receiver::Sessions;
 use crate::memory::grants::grant;
 use crate::shared::Context;
 use crate::snapshot::Snapshots;
+use crate::submit::encoded;
 use crate::tick::agenda::Position;
 use base::codec::Encode;
 use base::{Core, Duration, Entry, GroupId, HardState, Index, Outbox, ReplicaId, Term, Time};
@@ -64,7 +65,7 @@ use participant::TxnState;
 use proposals::{Batch, Proposals};
 use raft::{Effect, Raft};
 use shard::StateMachine;
-use shard::op::{BatchReader, Op, RequestId, TimeChange, decode_op, encode_op};
+use shard::op::{BatchReader, Op, RequestId, TimeChange, decode_op};
 use shard::state_machine::crdt::CrdtOp;
 use std::collections::VecDeque;
 use storage::Op as DiskOp;
@@ -375,9 +376,7 @@ impl Replica {
                 self.step_participant(cx, twophase::participant::Input::NotProposed { token });
                 None
             } else {
-                let mut bytes = Vec::new();
-                encode_op(&mut bytes, &op);
-                Some(Request::Write(bytes.into()))
+                Some(Request::Write(encoded(&op).into()))
             };
             cx.complete(self.group, waiter, Outcome::NotLeader(request));
             while let Some((_, read)) = reads.next_if(|(after, _)| *after == pos + 1) {

@@ -142,9 +142,7 @@ impl Coordinator {
             *next = first + txn.steps.len() as u64;
             first
         });
-        if env.tracer().is_on() {
-            env.trace(TraceKey::Optimistic(id), None, Kind::Runs, 0);
-        }
+        env.trace(TraceKey::Optimistic(id), None, Kind::Runs, 0);
         let mut context = self.scripts.context(env, raft, database, attempt.time);
         (context.script_micros, context.is_batch) = (script_micros, txn.is_batch());
         context.reports_step_needs = txn.is_batch() && raft.has_value_caches();

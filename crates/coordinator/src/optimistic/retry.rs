@@ -58,9 +58,7 @@ impl Coordinator {
         base::mark!("occ_retried");
         txn.retries += 1;
         txn.longest_attempt = txn.longest_attempt.max(now.since(txn.attempt.since.unwrap_or(now)));
-        if io.env.tracer().is_on() {
-            io.env.trace(TraceKey::Optimistic(id), None, Kind::Again, txn.retries.into());
-        }
+        io.env.trace(TraceKey::Optimistic(id), None, Kind::Again, txn.retries.into());
         if let Some(workspace) = &txn.attempt.workspace {
             workspace.accessed_keys().for_each(|(key, level)| txn.read_plan.add_key(key, level));
             txn.whole_databases.extend(workspace.listed_databases());

@@ -50,12 +50,12 @@ macro_rules! kinds {
             pub const ALL: &[Kind] = &[$(Kind::$name),*];
 
             /// The stable one-word name that DEBUG JOURNEY shows.
-            pub fn word(self) -> &'static str {
+            pub(crate) fn word(self) -> &'static str {
                 match self { $(Kind::$name => $word,)* }
             }
 
             /// A description of the event, given its number.
-            pub fn describe(self, number: u64) -> String {
+            pub(crate) fn describe(self, number: u64) -> String {
                 let describe: fn(u64) -> String = match self { $(Kind::$name => $describe,)* };
                 describe(number)
             }

@@ -129,12 +129,12 @@ pub struct EntryRange {
 
 impl BackupMessage {
     /// Whether shards stay paused until this message arrives.
-    pub fn is_urgent(&self) -> bool {
+    pub(crate) fn is_urgent(&self) -> bool {
         matches!(self, Self::Hold { .. } | Self::Held { .. } | Self::Release { .. } | Self::Abort(_))
     }
 
     /// Whether the message may carry megabytes.
-    pub fn is_bulk(&self) -> bool {
+    pub(crate) fn is_bulk(&self) -> bool {
         matches!(self, Self::Fetched(_) | Self::Relay(_))
     }
 }

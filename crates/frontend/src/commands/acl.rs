@@ -1,6 +1,7 @@
 //! The ACL command: the cluster's users and permissions, and this node's ACL log.
 
 use super::{CommandResult, is, lossy};
+use crate::args::require_number;
 use crate::auth::Users;
 use crate::auth::log::{AccessLog, Entry};
 use crate::catalog_change::{CatalogChanger, CatalogChanges};
@@ -18,7 +19,6 @@ use env::Env;
 use env::request::ConnectionId;
 use multiraft::MultiRaft;
 use resp::Writer;
-use resp::number::parse_integer;
 use sha2::{Digest, Sha256};
 
 /// The default and the maximum number of bits for ACL GENPASS.
@@ -77,7 +77,7 @@ impl AclCommands<'_> {
             ("dryrun", [name, args @ ..]) => return self.dry_run(connection, name, args),
             ("genpass", []) => self.generate_password(connection, PASSWORD_BITS),
             ("genpass", [bits]) => {
-                let bits = parse_integer(bits).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
+                let bits = require_number::<i64>(bits)?;
                 if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
                     return Err("ERR ACL GENPASS argument must be the number of bits for the output password, a positive \
                                 number up to 4096"
@@ -91,7 +91,7 @@ impl AclCommands<'_> {
                 return self.reply(connection).ok();
             }
             ("log", [count]) => {
-                let count = parse_integer(count).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
+                let count = require_number::<i64>(count)?;
                 self.reply_acl_log(connection, count);
             }
             // Any visible user is already durable on a quorum.

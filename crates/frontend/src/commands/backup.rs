@@ -1,6 +1,7 @@
 //! SIHAI BACKUP and SIHAI RESTORE: the steps by which `sihai backup` and `sihai restore` drive a node.
 
 use super::{CommandResult, is, lossy, syntax};
+use crate::args::require_number;
 use crate::catalog_change::{CatalogChanger, CatalogChanges};
 use crate::connection::Connections;
 use crate::connection::reply::Reply;
@@ -15,10 +16,8 @@ use catalog::forecast::Addition;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::MultiRaft;
-use resp::number::parse_integer;
 use resp::{Protocol, Writer};
 use shard::op::Op;
-use std::borrow::Cow;
 
 /// The limit on the total size of a location's URL and options.
 const LOCATION_BYTES_MAX: usize = 16 << 10;
@@ -72,8 +71,8 @@ impl BackupCommands<'_> {
                 let plan = BackupPlan {
                     id: self.env.rng().next_u64(),
                     location: Location { url: lossy(url).into(), options: options.collect() },
-                    full_every_ms: number(full_every_ms)?,
-                    keep_ms: number(keep_ms)?,
+                    full_every_ms: require_number(full_every_ms)?,
+                    keep_ms: require_number(keep_ms)?,
                 };
                 plan.check().map_err(|why| format!("ERR the backup wasn't started: {why}"))?;
                 self.start_backup(connection, args, plan);
@@ -108,11 +107,11 @@ impl BackupCommands<'_> {
             }
             [step, shard, floor] if is(step, "revisions") => {
                 let view = self.raft.view();
-                let group = match number(shard)? {
+                let group = match require_number::<u64>(shard)? {
                     0 => Some(view.local_group),
                     shard => view.shards.iter().copied().find(|GroupId(id)| u64::from(*id) == shard),
                 };
-                let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
+                let (group, floor) = (group.ok_or("ERR there is no such shard")?, require_number(floor)?);
                 let ticket = self.connections.ticket(connection, Some(group));
                 self.connections.suspend(connection);
                 let io = &mut Io::new(self.env, self.connections);
@@ -194,9 +193,4 @@ fn parse_additions(arg: &[u8]) -> Option<Vec<Addition>> {
     let additions = Vec::<Addition>::from_bytes(Bytes::copy_from_slice(arg)).ok()?;
     let sizes = additions.iter().flat_map(|addition| addition.slot_bytes.values().copied());
     (sizes.fold(0, u64::saturating_add) <= ADDED_BYTES_MAX).then_some(additions)
-}
-
-fn number(arg: &[u8]) -> Result<u64, Cow<'static, str>> {
-    let number = parse_integer(arg).and_then(|number| u64::try_from(number).ok());
-    number.ok_or_else(|| "ERR value is not an integer or out of range".into())
 }

@@ -1,6 +1,7 @@
 //! The CLIENT command: describes and configures connections. LIST and KILL are in `client_list`.
 
 use super::{CommandResult, is, lossy, on_off, syntax};
+use crate::args::require_number;
 use crate::connection::hello::{check_name_length, is_printable};
 use crate::connection::ids::{local_id, public_id};
 use crate::connection::info::describe;
@@ -8,7 +9,7 @@ use crate::connection::{ClientOption, Connections, ReplyMode};
 use crate::diagnostics::traffic::request_bytes;
 use crate::frontend::Frontend;
 use bytes::Bytes;
-use command::{Error, Spec};
+use command::Spec;
 use env::request::ConnectionId;
 use resp::number::parse_integer;
 
@@ -30,7 +31,6 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        let now = self.env.now();
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         match (spec.short_name(), &args[2..]) {
             ("id", _) => {
@@ -49,7 +49,7 @@ impl Frontend<'_> {
                 let id = client.id();
                 client.set_argv_bytes(request_bytes(args));
                 let found = self.connections.iter().find(|client| client.id() == id);
-                let text = found.map_or_else(String::new, |client| describe(client, &self.inspector(), now));
+                let text = found.map_or_else(String::new, |client| describe(client, &self.inspector()));
                 self.connections.clear_argv_bytes(connection);
                 self.reply(connection).verbatim(&text);
             }
@@ -147,7 +147,7 @@ impl Frontend<'_> {
             [_, _] => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
             _ => return Err(syntax()),
         };
-        let id = parse_integer(arguments[0]).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
+        let id = require_number::<i64>(arguments[0])?;
         let client = u64::try_from(id).ok().and_then(|id| local_id(self.env, self.raft, id));
         let was_blocked = client.is_some_and(|client| self.unblock_client(client, error));
         self.reply(connection).with(|reply| reply.integer(i64::from(was_blocked)));

@@ -1,6 +1,7 @@
 //! The filters of CLIENT LIST and CLIENT KILL: those of Redis, and those that Valkey adds.
 
 use super::{is, lossy, syntax};
+use crate::args::parse_number;
 use crate::connection::Client;
 use crate::connection::ids::local_id;
 use crate::connection::info::flags_of;
@@ -72,8 +73,7 @@ impl ClientKind {
 }
 
 fn at_least(arg: &[u8], min: u64, error: &str) -> Result<u64, Cow<'static, str>> {
-    let number =
-        parse_integer(arg).and_then(|number| u64::try_from(number).ok()).filter(|number| *number >= min);
+    let number = parse_number::<u64>(arg).filter(|number| *number >= min);
     number.ok_or_else(|| format!("ERR {error}").into())
 }
 

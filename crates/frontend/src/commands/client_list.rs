@@ -19,8 +19,7 @@ use shard::op::args_of;
 
 impl Inspector<'_> {
     fn describe_clients(&self, filter: &ClientFilter<'_>, caller: Option<ClientId>) -> Bytes {
-        let lines =
-            filter.select(self, caller).into_iter().map(|client| describe(client, self, self.env.now()));
+        let lines = filter.select(self, caller).into_iter().map(|client| describe(client, self));
         lines.collect::<String>().into()
     }
 

@@ -2,6 +2,7 @@
 
 use super::CommandResult;
 use super::sihai::parse_node_id;
+use crate::args::{parse_number, require_number};
 use crate::frontend::Frontend;
 use base::Duration;
 use env::Env;
@@ -87,12 +88,12 @@ impl Frontend<'_> {
             }
             (b"journey", traced) => return self.debug_journey(connection, traced),
             (b"set-active-expire", [switch]) => {
-                let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
+                let active = require_number::<i64>(switch)? != 0;
                 self.raft.timers_mut().set_active_expire(active);
                 return self.reply(connection).ok();
             }
             (b"stringmatch-len", [length, pattern]) => {
-                let length = parse_integer(length).and_then(|length| usize::try_from(length).ok());
+                let length = parse_number::<usize>(length);
                 let length = length.filter(|length| *length <= 1 << 20);
                 let length = length.ok_or("ERR value is not an integer or out of range")?;
                 let matches = command::glob::matches(pattern, &vec![b'a'; length]);

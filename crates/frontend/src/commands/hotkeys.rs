@@ -1,6 +1,7 @@
 //! The HOTKEYS command. It covers this node's clients only.
 
 use super::{CommandResult, is, syntax};
+use crate::args::parse_number;
 use crate::diagnostics::Diagnostics;
 use crate::diagnostics::hot_keys::{BYTES, HotKeys, Moment, Options, TIME};
 use base::{Duration, OrdSet, Slot};
@@ -9,13 +10,12 @@ use command::scatter::slot_stats;
 use env::Env;
 use env::request::ConnectionId;
 use resp::Writer;
-use resp::number::parse_integer;
 use std::borrow::Cow;
 
 const METRICS: [&str; 2] = ["cpu", "net"];
 
 fn bounded(arg: &[u8], name: &str, max: u64) -> Result<u64, Cow<'static, str>> {
-    let number = parse_integer(arg).and_then(|number| u64::try_from(number).ok());
+    let number = parse_number::<u64>(arg);
     let number = number.filter(|number| (1..=max).contains(number));
     number.ok_or_else(|| format!("ERR {name} must be between 1 and {max}").into())
 }

@@ -2,6 +2,7 @@
 
 use super::sihai::parse_node_id;
 use super::{CommandResult, is, lossy, syntax};
+use crate::args::parse_number;
 use crate::frontend::Frontend;
 use crate::placement::{Placer, require_agreement};
 use base::GroupId;
@@ -10,7 +11,6 @@ use catalog::command::CatalogCommand;
 use catalog::state::moves::Move;
 use env::request::{ConnectionId, ReplyTicket};
 use multiraft::MultiRaft;
-use resp::number::parse_integer;
 use std::borrow::Cow;
 
 impl Placer<'_> {
@@ -19,7 +19,7 @@ impl Placer<'_> {
         let at = match &args[3..] {
             [] => None,
             [option, slot] if option.eq_ignore_ascii_case(b"at") => {
-                let number = parse_integer(slot).and_then(|number| u16::try_from(number).ok());
+                let number = parse_number::<u16>(slot);
                 let error = || format!("ERR '{}' is no slot: slots are 0 to 16383", lossy(slot));
                 Some(number.and_then(base::Slot::new).ok_or_else(error)?)
             }
@@ -127,7 +127,7 @@ impl Frontend<'_> {
 }
 
 fn parse_group(raft: &MultiRaft, id: &[u8]) -> Result<GroupId, Cow<'static, str>> {
-    let group = parse_integer(id).and_then(|number| u32::try_from(number).ok()).map(GroupId);
+    let group = parse_number::<u32>(id).map(GroupId);
     let is_placed = |group: &GroupId| raft.catalog().is_some_and(|it| it.placement_of(*group).is_some());
     group.filter(is_placed).ok_or_else(|| format!("ERR there is no shard '{}'", lossy(id)).into())
 }

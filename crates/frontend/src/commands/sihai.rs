@@ -2,6 +2,7 @@
 //! equivalent.
 
 use super::{CommandResult, lossy};
+use crate::args::parse_number;
 use crate::auth::log::Context;
 use crate::connection::Connections;
 use crate::diagnostics::inspector::Inspector;
@@ -12,7 +13,6 @@ use catalog::state::setting;
 use command::Spec;
 use env::request::ConnectionId;
 use env::wire::gather::Topic;
-use resp::number::parse_integer;
 use status::json::status_json;
 use std::borrow::Cow;
 
@@ -74,7 +74,7 @@ impl Frontend<'_> {
             (b"status", []) => Topic::Status,
             (b"history", []) => Topic::History { since_ms: 0 },
             (b"history", [since]) => {
-                let since_ms = parse_integer(since).and_then(|since| u64::try_from(since).ok());
+                let since_ms = parse_number::<u64>(since);
                 let error = || format!("ERR '{}' is not a time in Unix milliseconds", lossy(since));
                 Topic::History { since_ms: since_ms.ok_or_else(error)? }
             }
@@ -119,7 +119,7 @@ fn reads_all_keys(connections: &Connections, connection: ConnectionId, spec: &Sp
 }
 
 pub(super) fn parse_node_id(id: &[u8]) -> Result<NodeId, Cow<'static, str>> {
-    let number = parse_integer(id).and_then(|number| u32::try_from(number).ok()).filter(|number| *number > 0);
+    let number = parse_number::<u32>(id).filter(|number| *number > 0);
     let error = || format!("ERR '{}' is no node's id: ids are the numbers of SIHAI STATUS", lossy(id)).into();
     number.map(NodeId).ok_or_else(error)
 }

@@ -1,14 +1,13 @@
 //! CLIENT TRACKING, CACHING and TRACKINGINFO: a connection's options for client-side caching.
 
 use super::{CommandResult, is, syntax};
+use crate::args::require_number;
 use crate::connection::ids::local_id;
 use crate::tracking::{Invalidator, Tracker};
 use base::OrdSet;
 use bytes::Bytes;
-use command::Error;
 use env::api::ClientId;
 use env::request::ConnectionId;
-use resp::number::parse_integer;
 use std::borrow::Cow;
 
 const BCAST_SWITCHED: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
@@ -43,7 +42,7 @@ impl TrackingOptions {
                     if options.tracker.redirect.is_some() {
                         return Err("ERR A client can only redirect to a single other client".into());
                     }
-                    let id = parse_integer(id).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
+                    let id = require_number::<i64>(id)?;
                     options.tracker.redirect = Some(ClientId(u64::try_from(id).unwrap_or(0)));
                 }
                 (b"prefix", [prefix, tail @ ..]) => {

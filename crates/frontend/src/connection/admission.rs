@@ -296,7 +296,7 @@ impl Connections {
     }
 
     /// The state of admission control.
-    pub fn admission_stats(&self, now: Time) -> AdmissionStats {
+    pub(crate) fn admission_stats(&self, now: Time) -> AdmissionStats {
         let Admission { budgets, limit, .. } = &self.admission;
         let first = budgets.iter().filter_map(|it| it.waiting.front()).map(|(_, since)| *since).min();
         AdmissionStats {

@@ -3,7 +3,6 @@
 use super::Client;
 use super::ids::public_id;
 use crate::diagnostics::inspector::Inspector;
-use base::Time;
 use env::api::ClientId;
 use resp::Protocol;
 use std::fmt::Write;
@@ -11,14 +10,13 @@ use std::fmt::Write;
 /// The CLIENT INFO line of a connection, without the newline.
 pub(crate) fn describe_client(inspector: &Inspector<'_>, id: ClientId) -> String {
     let client = inspector.connections.iter().find(|client| client.id == id);
-    client.map_or_else(String::new, |client| {
-        describe(client, inspector, inspector.env.now()).trim_end().to_string()
-    })
+    client.map_or_else(String::new, |client| describe(client, inspector).trim_end().to_string())
 }
 
 /// One line of CLIENT LIST, with the fields of Redis that apply here. `fd` is always -1: a node is sans-IO
 /// and has no file descriptors.
-pub(crate) fn describe(client: &Client, inspector: &Inspector<'_>, now: Time) -> String {
+pub(crate) fn describe(client: &Client, inspector: &Inspector<'_>) -> String {
+    let now = inspector.env.now();
     let (flags, local) = (flags_of(client, inspector), &inspector.env.config().addresses.client);
     let [channels, patterns, sharded] = inspector.state.subscriptions.counts(client.id);
     let (output, backlog) = (client.output_bytes() - client.backlog, client.backlog);

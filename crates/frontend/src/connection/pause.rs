@@ -4,6 +4,7 @@
 //! pause, the shards that this node leads remove no keys on their own.
 
 use super::Connections;
+use crate::args::owned_args;
 use base::{Duration, OrdSet, Time};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
@@ -68,10 +69,7 @@ impl Pause {
                 let commands = client.transaction.commands().to_vec();
                 commands.iter().any(|(spec, args)| may_replicate(raft, coordinator, spec, args))
             }
-            _ if spec.scope == Scope::Script => {
-                let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-                may_replicate(raft, coordinator, spec, &args)
-            }
+            _ if spec.scope == Scope::Script => may_replicate(raft, coordinator, spec, &owned_args(args)),
             _ => may_replicate(raft, coordinator, spec, &[]),
         };
         if !self.all && !changes {

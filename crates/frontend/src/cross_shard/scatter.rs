@@ -290,9 +290,7 @@ impl Scatterer<'_> {
         stage: Stage,
     ) -> u64 {
         let id = self.operation_ids.allocate();
-        if self.env.tracer().is_on() {
-            self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
-        }
+        self.env.alias_trace(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
         let (waiting, parts, failed) = (0, OrdMap::new(), None);
         // FLUSHALL and the check for an empty database don't depend on the mapping of database numbers.
         let epoch = match spec.id == id::FLUSHALL || matches!(stage, Stage::CheckingEmpty(..)) {

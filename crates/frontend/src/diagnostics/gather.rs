@@ -7,6 +7,7 @@
 
 use super::key_counts::CountingCommand;
 use super::key_counts::key_report;
+use crate::args::owned_args;
 use crate::connection::Connections;
 use crate::frontend::Frontend;
 use base::{Duration, NodeId, OrdMap, OrdSet, Time};
@@ -107,7 +108,7 @@ impl Frontend<'_> {
         merge: Merge,
     ) {
         let Some(protocol) = self.connections.at(connection).map(|client| client.protocol()) else { return };
-        let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let args = owned_args(args);
         let message = |request| PeerMessage::ClientCommand { request, args: args.clone() };
         let gather = self.ask_peers(connection, Topic::Clients, report, message, |_| true);
         self.advance_gather(Gather { command: GatherCommand::Clients(merge, protocol), ..gather });

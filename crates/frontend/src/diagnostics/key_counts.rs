@@ -5,6 +5,7 @@
 //! quorum.
 
 use super::inspector::Inspector;
+use crate::args::owned_args;
 use crate::frontend::Frontend;
 use base::codec::{Decode, Encode};
 use base::{DatabaseId, GroupId, Index, NodeId, OrdMap};
@@ -94,7 +95,7 @@ impl Frontend<'_> {
             self.raft.view().shards.iter().filter(is_lacking).map(leader).collect();
         let is_needed = !leaders.is_empty() && self.env.supports(Feature::KeyCounts);
         let Some(client) = self.connections.at(connection).filter(|_| is_needed) else { return false };
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let args = owned_args(args);
         let command = CountingCommand { protocol: client.protocol(), spec: client.current(), args };
         // If a shard has no known leader, ask all nodes, since any of them may have a replica.
         let asks_all = leaders.contains(&None);

@@ -1,6 +1,7 @@
 //! DEBUG SLEEP: a reply after a delay. Only the calling client waits.
 
 use super::Diagnostics;
+use crate::args::owned_args;
 use base::{Duration, Time};
 use bytes::Bytes;
 use env::request::{ConnectionId, ReplyTicket};
@@ -25,7 +26,7 @@ impl Diagnostics<'_> {
     pub(crate) fn begin_sleep(&mut self, connection: ConnectionId, args: &[&[u8]], delay: Duration) {
         let since = self.env.now();
         let ticket = self.connections.suspend_for_reply(connection);
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let args = owned_args(args);
         self.sleepers.clients.push(Sleeper { ticket, since, until: since + delay, args });
     }
 

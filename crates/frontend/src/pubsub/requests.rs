@@ -1,5 +1,6 @@
 //! Translates the pub/sub commands, for clients, transactions and scripts.
 
+use crate::args::owned_args;
 use bytes::Bytes;
 use command::{Spec, id};
 use env::wire::broadcast::{BroadcastRequest, Kind};
@@ -25,7 +26,7 @@ pub(crate) fn subscription_action(spec: &Spec) -> Option<(Kind, bool)> {
 
 /// The request for a subcommand of PUBSUB, if it takes these arguments.
 pub(crate) fn introspection_request(spec: &Spec, args: &[&[u8]]) -> Option<BroadcastRequest> {
-    let mut names: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+    let mut names = owned_args(args);
     Some(match (spec.short_name(), args.len()) {
         ("channels", 0 | 1) => BroadcastRequest::Names { kind: Kind::Channel, pattern: names.pop() },
         ("shardchannels", 0 | 1) => BroadcastRequest::Names { kind: Kind::Sharded, pattern: names.pop() },

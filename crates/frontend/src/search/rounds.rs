@@ -292,9 +292,7 @@ impl Searcher<'_> {
         let grant_min =
             client.grant_min(self.raft.next_grant_request()).filter(|_| accepts_stale && is_alone);
         let protocol = client.protocol();
-        if self.env.tracer().is_on() {
-            self.env.tracer_mut().alias(TraceKey::Client(client.id()), TraceKey::Scatter(id));
-        }
+        self.env.alias_trace(TraceKey::Client(client.id()), TraceKey::Scatter(id));
         let ticket = self.connections.suspend_for_reply(connection);
         Some(Search {
             id,

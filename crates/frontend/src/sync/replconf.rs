@@ -1,6 +1,7 @@
 //! REPLCONF: the handshake of a client that asks for a snapshot (a replica, `redis-cli --rdb`,
 //! `sihai export`), and a replica's ACKs.
 
+use crate::args::parse_number;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use command::args::is;
@@ -40,12 +41,12 @@ impl Frontend<'_> {
             if is(option, "ack") {
                 // An ACK gets no reply, which would land in the replication stream.
                 let id = client.id();
-                if let Some(offset) = parse_integer(value).and_then(|offset| u64::try_from(offset).ok()) {
+                if let Some(offset) = parse_number::<u64>(value) {
                     self.exporter().handle_follower_ack(id, offset);
                 }
                 return Ok(());
             } else if is(option, "listening-port") {
-                client.replconf.port = parse_integer(value).and_then(|port| u16::try_from(port).ok());
+                client.replconf.port = parse_number::<u16>(value);
             } else if is(option, "capa") {
                 client.replconf.capa_eof |= is(value, "eof");
                 // Redis doesn't announce its version, but only 8.0 and later announce this capability.
@@ -70,7 +71,7 @@ impl Frontend<'_> {
                 }
                 client.replconf.functions_only = true;
             } else if is(option, "rdb-version") {
-                let version = parse_integer(value).and_then(|version| u16::try_from(version).ok());
+                let version = parse_number::<u16>(value);
                 let known = version.filter(|version| rdb::file::Writer::for_version(*version).is_some());
                 if known.is_none() {
                     return Err(format!(

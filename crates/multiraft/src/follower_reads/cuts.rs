@@ -209,7 +209,7 @@ impl Follower<'_> {
                 .map(|it| result.forks.insert(part.position, it))
                 .is_some(),
         });
-        if is_read && cx.env.tracer().is_on() {
+        if is_read {
             cx.env.trace_for(waiter, self.group, Kind::Read, cx.env.me().0.into());
         }
         if !is_read || result.outcomes.len() + result.forks.len() == *parts {

@@ -242,9 +242,7 @@ impl Follower<'_> {
         base::mark!("read_at_follower");
         cx.env.counters_mut().follower_reads += 1;
         let (leader, me) = (request.leader.0.into(), cx.env.me().0.into());
-        if cx.env.tracer().is_on() {
-            cx.env.trace_for(&waiter, self.group, Kind::Read, me);
-        }
+        cx.env.trace_for(&waiter, self.group, Kind::Read, me);
         let events = [
             (request.sent_at, Kind::Asked, leader),
             (*arrived_at, Kind::Replied, leader),

@@ -6,6 +6,7 @@
 use crate::replica::Replica;
 use crate::replica::large_reads::awaits_link;
 use crate::shared::Context;
+use crate::submit::encoded;
 use base::{GroupId, NodeId, OrdMap, OrdSet, SessionId};
 use bytes::Bytes;
 use env::Env;
@@ -15,7 +16,7 @@ use env::wire::{ForwardOp, ForwardRequest};
 use raft::Round;
 use shard::StateMachine;
 use shard::errors::RequestError;
-use shard::op::{Op, RequestId, decode_op, encode_op};
+use shard::op::{Op, RequestId, decode_op};
 use std::collections::VecDeque;
 
 /// A session remembers this many requests that it has rejected for a lock.
@@ -26,7 +27,7 @@ const LOCKED_MAX: usize = 4096;
 pub(crate) struct Sessions(OrdMap<NodeId, SessionState>);
 
 /// This leader's state for one gateway's forwarding session, in the current term.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct SessionState {
     session: SessionId,
     /// The sequence number of the last write that was proposed here, or applied before this term.
@@ -89,10 +90,8 @@ impl Replica {
             }
             Some(true) => {
                 base::mark!("forwarding_session_waits_for_lock");
-                if cx.env.tracer().is_on() {
-                    let waiter = Waiter::Forwarded { session: request.session, id: request.id };
-                    cx.env.trace_for(&waiter, self.group, Kind::Waits, 0);
-                }
+                let waiter = Waiter::Forwarded { session: request.session, id: request.id };
+                cx.env.trace_for(&waiter, self.group, Kind::Waits, 0);
                 if let ForwardOp::Write { op, .. } = &request.body {
                     self.txns.report_stalled(&self.machine, cx.env, op);
                 }
@@ -261,10 +260,8 @@ impl Replica {
         match reply {
             Some(reply) => {
                 base::mark!("resent_write_rejected_in_log");
-                let mut rejection = Vec::new();
-                encode_op(&mut rejection, &Op::Reject(&reply));
                 state.last = from.sequence;
-                self.write_encoded(cx, waiter, Some(from), &rejection);
+                self.write_encoded(cx, waiter, Some(from), &encoded(&Op::Reject(&reply)));
             }
             None => {
                 state.rejected.insert(from.sequence, outcome.clone());
@@ -309,16 +306,8 @@ impl Sessions {
         match self.0.get(&session.node).map(|known| known.session) {
             Some(known) if known.incarnation >= session.incarnation => known == session,
             _ => {
-                let state = SessionState {
-                    session,
-                    last: machine.last_sequence(session),
-                    last_read: 0,
-                    last_round: Round::default(),
-                    queued: VecDeque::new(),
-                    watermark: 0,
-                    rejected: OrdMap::new(),
-                    locked: OrdSet::new(),
-                };
+                let state =
+                    SessionState { session, last: machine.last_sequence(session), ..SessionState::default() };
                 self.0.insert(session.node, state);
                 true
             }

@@ -46,7 +46,7 @@ impl MultiRaft {
 
 impl Indexes<'_> {
     /// The indexes that a group's local replica is rebuilding.
-    pub fn rebuilding(&self, group: GroupId) -> Vec<u64> {
+    pub(crate) fn rebuilding(&self, group: GroupId) -> Vec<u64> {
         let mut ids = self.replicas.get(group).map_or(Vec::new(), |replica| self.incomplete(replica));
         // A node without memory for its indexes must still serve, so that an index can be dropped.
         ids.retain(|id| !self.indexing.rationing.is_paused() && self.searches.is_established(*id));

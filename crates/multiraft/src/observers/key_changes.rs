@@ -20,7 +20,7 @@ pub struct KeyChange {
 
 impl KeyChange {
     /// A change that may affect any key.
-    pub fn anything() -> Self {
+    pub(crate) fn anything() -> Self {
         Self { key: ChangedKey::All, author: None }
     }
 }

@@ -66,9 +66,7 @@ impl Replica {
             let Batch { waiters, reads, barriers, .. } = self.proposals.take(cx, &entry);
             let leads_its_term = leader_term == Some(entry.term);
             has_events |= listen_for_events(&mut self.machine, cx, !waiters.is_empty(), leads_its_term);
-            if cx.env.tracer().is_on() {
-                cx.env.trace_committed(self.group, entry.index);
-            }
+            cx.env.trace_committed(self.group, entry.index);
             match &entry.payload {
                 Payload::Empty => {
                     self.machine.apply_empty(entry.index);
@@ -143,9 +141,7 @@ impl Replica {
                 let changed = machine.keyspace_mut().map(Keyspace::take_changed).unwrap_or_default();
                 record_changes(cx, group, from, waiter, changed);
             }
-            if cx.env.tracer().is_on() {
-                cx.env.trace_for(&waiter, group, Kind::Applied, 0);
-            }
+            cx.env.trace_for(&waiter, group, Kind::Applied, 0);
             if has_waiters {
                 results.push(Executed::of(&outcome));
             }

@@ -2,11 +2,12 @@
 
 use super::{PROPOSAL_BACKOFF, Replica};
 use crate::shared::Context;
+use crate::submit::encoded;
 use base::{DatabaseId, Time};
 use catalog::state::databases::is_available;
 use env::Env;
 use env::request::Waiter;
-use shard::op::{Op, encode_op};
+use shard::op::Op;
 
 /// The maximum number of keys removed by one operation.
 const EXPIRE_KEYS_MAX: usize = 1000;
@@ -43,11 +44,9 @@ impl Replica {
             self.admission().mark_expired(cx, &keys, wall);
         }
         let op = Op::Expire(keys.iter().map(|(database, key)| (*database, &key[..])).collect());
-        let mut bytes = Vec::new();
-        encode_op(&mut bytes, &op);
         self.proposals.mark_maintenance();
         self.clock.advance(wall);
-        self.write_encoded(cx, Waiter::None, None, &bytes);
+        self.write_encoded(cx, Waiter::None, None, &encoded(&op));
     }
 
     /// Proposes the removal of all expired keys of local databases. Keys that are only hidden would reappear

@@ -169,9 +169,7 @@ impl TxnState {
             return;
         }
         base::mark!("a_command_waits_for_a_lock");
-        if cx.env.tracer().is_on() {
-            cx.env.trace_for(&waiter, self.group, Kind::Waits, 0);
-        }
+        cx.env.trace_for(&waiter, self.group, Kind::Waits, 0);
         cx.env.counters_mut().transactions.parked_total += 1;
         if let Waiter::Client(ticket) = waiter {
             cx.replies.suspend(ticket);

@@ -211,7 +211,7 @@ impl Replica {
         if let Some((gateway, round)) = read.gateway().zip(read.round) {
             self.sessions.record_round(gateway, round);
         }
-        if read.round.is_some() && cx.env.tracer().is_on() {
+        if read.round.is_some() {
             cx.env.trace_for(&read.waiter, self.group, Kind::Confirms, 0);
         }
     }
@@ -290,9 +290,7 @@ pub(super) fn execute_read(
     {
         return cx.complete_read(group, read.waiter, Outcome::Rejected(error));
     }
-    if cx.env.tracer().is_on() {
-        cx.env.trace_for(&read.waiter, group, Kind::Read, 0);
-    }
+    cx.env.trace_for(&read.waiter, group, Kind::Read, 0);
     let events = [(cx.env.now(), Kind::Read, 0)];
     cx.shared.observers.record_slow(cx.env, group, read.waiter, &read.query, &events);
     machine.set_clock(cx.env.wall());

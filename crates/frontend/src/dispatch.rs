@@ -443,9 +443,7 @@ impl Frontend<'_> {
         split: &Split<'_>,
     ) -> bool {
         let Some(invocation) = self.invocation(connection, spec, args) else { return true };
-        let tracked = !self.state.tracking.is_empty()
-            && !spec.is_write()
-            && self.invalidator().track_read(connection, spec, args);
+        let tracked = self.track_if_read(connection, spec, args);
         if spec.is_write() || !self.shard_reader().read_at_local_leaders(connection, &invocation, split) {
             if self.connections.at(connection).is_some_and(Client::has_held_replies) {
                 return false;
@@ -454,6 +452,14 @@ impl Frontend<'_> {
         }
         self.invalidator().track_cross_shard(connection, spec, args, tracked);
         true
+    }
+
+    /// Tracks the keys of a command that doesn't write. Returns whether the client caches the reply.
+    #[inline]
+    fn track_if_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        !self.state.tracking.is_empty()
+            && !spec.is_write()
+            && self.invalidator().track_read(connection, spec, args)
     }
 
     /// Dispatches a script or function call, or a map-reduce.
@@ -481,10 +487,7 @@ impl Frontend<'_> {
             }
         }
         let is_script = spec.scope == Scope::Script;
-        let tracked = !is_script
-            && !self.state.tracking.is_empty()
-            && !spec.is_write()
-            && self.invalidator().track_read(connection, spec, args);
+        let tracked = !is_script && self.track_if_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
         let can_batch = self.can_batch_script(connection, spec, args);
         self.connections.get(connection).into_iter().for_each(Client::suspend_without_batch);

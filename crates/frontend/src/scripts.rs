@@ -154,56 +154,47 @@ impl ScriptLoader<'_> {
         self.env.emit(Effect::ScriptTask(Box::new(task)));
     }
 
+    /// Takes the load of a task that has ended. After a failure, answers the client and returns `None`.
+    fn end_load<T>(&mut self, id: u64, result: Option<Result<T, String>>) -> Option<(PendingLoad, T)> {
+        let load = self.script_loads.pending.remove(&id)?;
+        let error: Bytes = match result {
+            Some(Ok(value)) => return Some((load, value)),
+            Some(Err(error)) => format!("-{}\r\n", one_line(&error)).into(),
+            None => RequestError::Interrupted.to_resp(),
+        };
+        self.connections.reply(load.ticket, &error);
+        None
+    }
+
     fn handle_script_checked(&mut self, id: u64, text: Bytes, result: Option<Result<Sha, String>>) {
-        let Some(load) = self.script_loads.pending.remove(&id) else { return };
-        match result {
-            Some(Ok(sha)) => {
-                let mut reply = Vec::new();
-                resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&sha.to_string());
-                self.changer().propose_for(
-                    load.ticket,
-                    &CatalogCommand::LoadScript { text },
-                    Some(reply.into()),
-                );
-            }
-            Some(Err(error)) => {
-                self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
-            }
-            None => self.connections.reply(load.ticket, &RequestError::Interrupted.to_resp()),
-        }
+        let Some((load, sha)) = self.end_load(id, result) else { return };
+        let mut reply = Vec::new();
+        resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&sha.to_string());
+        self.changer().propose_for(load.ticket, &CatalogCommand::LoadScript { text }, Some(reply.into()));
     }
 
     fn handle_libraries_loaded(&mut self, id: u64, result: Option<Result<Vec<(Library, Bytes)>, String>>) {
-        let Some(load) = self.script_loads.pending.remove(&id) else { return };
-        match result {
-            Some(Ok(libraries)) => {
-                let mut libraries: Vec<LibraryRecord> = libraries.into_iter().map(Into::into).collect();
-                let mut reply = Vec::new();
-                resp::Writer::new(&mut reply, resp::Protocol::Resp2)
-                    .text(libraries.first().map_or("", |library| &library.name));
-                let (command, reply) = match load.purpose {
-                    Purpose::Libraries { policy, replies_name } => (
-                        CatalogCommand::PutLibraries { libraries, policy },
-                        replies_name.then(|| reply.into()),
-                    ),
-                    Purpose::Job { name, spec } => {
-                        let (gateway, library) = (self.env.me(), libraries.pop().map(Box::new));
-                        (CatalogCommand::Job(JobChange::Start { name, spec, gateway, library }), None)
-                    }
-                    Purpose::LoadForJob { name, spec } => {
-                        let (gateway, library) =
-                            (self.env.me(), Box::new(libraries.pop().expect("one source was submitted")));
-                        (CatalogCommand::Job(JobChange::LoadAndStart { name, spec, gateway, library }), None)
-                    }
-                    Purpose::Script => return,
-                };
-                self.changer().propose_for(load.ticket, &command, reply);
+        let Some((load, libraries)) = self.end_load(id, result) else { return };
+        let mut libraries: Vec<LibraryRecord> = libraries.into_iter().map(Into::into).collect();
+        let mut reply = Vec::new();
+        resp::Writer::new(&mut reply, resp::Protocol::Resp2)
+            .text(libraries.first().map_or("", |library| &library.name));
+        let (command, reply) = match load.purpose {
+            Purpose::Libraries { policy, replies_name } => {
+                (CatalogCommand::PutLibraries { libraries, policy }, replies_name.then(|| reply.into()))
             }
-            Some(Err(error)) => {
-                self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
+            Purpose::Job { name, spec } => {
+                let (gateway, library) = (self.env.me(), libraries.pop().map(Box::new));
+                (CatalogCommand::Job(JobChange::Start { name, spec, gateway, library }), None)
             }
-            None => self.connections.reply(load.ticket, &RequestError::Interrupted.to_resp()),
-        }
+            Purpose::LoadForJob { name, spec } => {
+                let (gateway, library) =
+                    (self.env.me(), Box::new(libraries.pop().expect("one source was submitted")));
+                (CatalogCommand::Job(JobChange::LoadAndStart { name, spec, gateway, library }), None)
+            }
+            Purpose::Script => return,
+        };
+        self.changer().propose_for(load.ticket, &command, reply);
     }
 
     pub(crate) fn changer(&mut self) -> CatalogChanger<'_> {

@@ -355,7 +355,7 @@ impl Swapper<'_> {
 
 /// Parses and checks the arguments of SWAPDB. Returns `None` if both name the same database.
 pub(crate) fn parse_swap(raft: &MultiRaft, args: &[&[u8]]) -> Result<Option<Pair>, Cow<'static, str>> {
-    let number = |arg: &[u8]| parse_number::<i32>(arg);
+    let number = parse_number::<i32>;
     let a = number(args[1]).ok_or("ERR invalid first DB index")?;
     let b = number(args[2]).ok_or("ERR invalid second DB index")?;
     let open = |number: i32| {

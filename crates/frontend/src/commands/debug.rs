@@ -93,8 +93,7 @@ impl Frontend<'_> {
                 return self.reply(connection).ok();
             }
             (b"stringmatch-len", [length, pattern]) => {
-                let length = parse_number::<usize>(length);
-                let length = length.filter(|length| *length <= 1 << 20);
+                let length = parse_number::<usize>(length).filter(|length| *length <= 1 << 20);
                 let length = length.ok_or("ERR value is not an integer or out of range")?;
                 let matches = command::glob::matches(pattern, &vec![b'a'; length]);
                 self.reply(connection).with(|reply| reply.integer(i64::from(matches)));

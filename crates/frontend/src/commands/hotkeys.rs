@@ -15,8 +15,7 @@ use std::borrow::Cow;
 const METRICS: [&str; 2] = ["cpu", "net"];
 
 fn bounded(arg: &[u8], name: &str, max: u64) -> Result<u64, Cow<'static, str>> {
-    let number = parse_number::<u64>(arg);
-    let number = number.filter(|number| (1..=max).contains(number));
+    let number = parse_number::<u64>(arg).filter(|number| (1..=max).contains(number));
     number.ok_or_else(|| format!("ERR {name} must be between 1 and {max}").into())
 }
 

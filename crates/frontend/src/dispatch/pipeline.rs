@@ -29,9 +29,7 @@ impl Frontend<'_> {
         route: &Route<'_>,
     ) {
         let Some(invocation) = self.invocation(connection, spec, args) else { return };
-        let tracked = !self.state.tracking.is_empty()
-            && !spec.is_write()
-            && self.invalidator().track_read(connection, spec, args);
+        let tracked = self.track_if_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
         self.state.pipeline.expect_reply(self.env, self.raft.peeker().estimate_read(&invocation));
         match route {

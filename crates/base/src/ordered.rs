@@ -4,8 +4,9 @@
 //! has hundreds of such pairs. An `OrdMap` is a sorted vector of sorted vectors, which takes a small fraction
 //! of that code (`docs/decisions/dependencies.md`).
 //!
-//! An insertion or a removal moves the entries of one leaf. Leaves grow with the map, so that this cost stays
-//! below a microsecond up to millions of entries. Indexes over a user's data use a B-tree instead.
+//! An insertion or a removal moves entries within one leaf. A leaf holds a few kilobytes, and in a map with
+//! millions of entries a few hundred entries. The crates that store users' data, such as `keyspace`, have
+//! larger maps whose memory is accounted, and use B-trees.
 
 mod iter;
 mod map;

@@ -6,9 +6,9 @@
 //! # Entry points
 //!
 //! The node owns a [`FrontendState`] and the [`Connections`], and borrows them with the lower layers as a
-//! [`Frontend`] for each call. The `handle_*` methods of the `Frontend` and of its components take inputs and
-//! results; the other methods are steps of the node's tick and flush. [`Inspector`] is the read-only
-//! counterpart, which collects the node's status.
+//! [`Frontend`] for each call. The node passes inputs and results to the `handle_*` methods of the
+//! `Frontend` and of its components, and calls the `Frontend` in each tick and flush. [`Inspector`] is the
+//! read-only counterpart, which collects the node's status.
 //!
 //! # Components
 //!
@@ -17,7 +17,7 @@
 //!
 //! 1. A function of the layers that it names, or a method of the feature's state struct.
 //! 2. A method of a *component*: a handle that borrows the feature's state and the layers that the feature
-//!    uses. `frontend::components` lends the components out, and shows what each one borrows.
+//!    uses. `frontend::components` lends out most components, and shows what each one borrows.
 //! 3. A method of [`Frontend`], if the code connects several features. Examples are dispatch, EXEC, and the
 //!    closing of a connection.
 //!
@@ -28,8 +28,8 @@
 //!   or suspend a connection, through `env::ReplySink`. The node hands over all other results from queues.
 //! - A feature's state is one struct, whose fields are private to its module. The same rule applies to a
 //!   feature's state in a `Client`. Only `connection` can change the other fields of a `Client`.
-//! - No component can reach the `Frontend`. A component borrows the components below it, and returns any work
-//!   for other features as a value.
+//! - No component can reach the `Frontend`. A component may use only the components that follow it in the
+//!   list below.
 //! - `commands` calls the features. Its entry point is `run_node_command`, for `dispatch` and for EXEC.
 //!
 //! # Modules, from the top down

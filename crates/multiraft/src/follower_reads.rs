@@ -52,6 +52,7 @@ pub(crate) struct Follower<'a> {
     pub(crate) machine: &'a mut StateMachine,
     read_queue: &'a mut queue::ReadQueue,
     applied_term: Term,
+    /// Whether no entry was half applied when this handle was made. The handle applies no entries.
     is_between_entries: bool,
 }
 

@@ -140,7 +140,7 @@ impl MultiRaft {
         self.replicas.get(group)
     }
 
-    /// Like `replica`, but mutable. Wakes the group.
+    /// The active local replica of a group, for a change. The next tick looks at the group.
     pub(crate) fn replica_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
         self.replicas.wake(&mut self.shared, group)
     }
@@ -151,7 +151,7 @@ impl MultiRaft {
         &self.replicas
     }
 
-    /// The table of replicas, for the hints that need nothing else.
+    /// The table of replicas, for inputs that only give a replica a hint, such as a peer's activity.
     pub fn replicas_mut(&mut self) -> &mut Replicas {
         &mut self.replicas
     }

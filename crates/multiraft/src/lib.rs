@@ -7,7 +7,7 @@
 //!
 //! # Components
 //!
-//! [`MultiRaft`] itself only orders the steps that cross components, such as a write, a tick or a replica's
+//! [`MultiRaft`] itself has the steps that cross components, such as a write, a tick or a replica's
 //! creation. It owns these components:
 //!
 //! | component | state |
@@ -16,6 +16,8 @@
 //! | [`Memory`] | the accounting, the limits, the quotas and the members' reports |
 //! | `Observers` | tracked keys, the replication stream, keyspace events and slow operations |
 //! | `LeaderHints`, `Relocations`, `Removals`, `DistanceMeter` | what is known about the peers |
+//! | `Forwarder` | the requests on their way to one group's leader |
+//! | `DiskState`, `Capacity`, `FaultDetector` | this node's disk, room and health |
 //! | `Timers`, `Ticks`, `Heartbeats` | when the periodic work is due |
 //! | `StoredIdentity` | the generations, the quarantine, the timing and the record of silence |
 //! | `Uploads`, `Values`, `Indexing`, `Searches` | the large writes, loads, builds and searches in progress |

@@ -8,7 +8,7 @@
 //!
 //! # Components
 //!
-//! [`Replica`] keeps the steps that propose or apply, because those steps can change anything. All other
+//! [`Replica`] keeps the steps that propose or apply, because those steps can change anything. Most other
 //! logic belongs to a component. No component calls back into the replica: a component returns what the
 //! replica must do next.
 //!
@@ -36,7 +36,7 @@
 //! | `Wakeups` | registers and wakes blocked commands | `WaitQueue` |
 //! | `Follower` | executes reads at a granted point | `ReadQueue`, the keys' access records |
 //! | `ValueLoader` | loads cold values | `ReplicaValues`, the value cache, Raft's need for a snapshot |
-//! | `SnapshotStarter` | begins snapshots | `Snapshots`, the state machine's running snapshot |
+//! | `SnapshotControl` | begins, pins and aborts snapshots | `Snapshots`, the state machine's running snapshot |
 //!
 //! # Paths
 //!

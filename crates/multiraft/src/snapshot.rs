@@ -229,7 +229,7 @@ impl Replica {
     }
 }
 
-/// Whether this replica's next snapshot fits on the disk, and frees spill files. That space returns
+/// Whether a replica's next snapshot fits on the disk, and frees spill files. That space returns
 /// without waiting for the other groups' snapshots.
 fn frees_spill_files(machine: &StateMachine, env: &Env) -> bool {
     spilled_bytes(machine) > 0 && machine.memory_bytes() <= env.system_stats().disk_free_bytes.unwrap_or(0)

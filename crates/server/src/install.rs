@@ -63,8 +63,12 @@ pub fn discard(dirs: &[PathBuf]) {
 /// Declares the new files complete. They must be durable on every mirror.
 pub fn commit(dirs: &[PathBuf], plan: &str) -> Result<(), String> {
     let first = &dirs[0];
-    // The plan was printed too, so a full disk needn't end the recovery here.
-    let _ = fs::write(first.join(WRITING).join(PLAN), format!("{plan}\n"));
+    // The plan may hold the only copy of a new password, if nobody has read the command's output.
+    let path = first.join(WRITING).join(PLAN);
+    fs::write(&path, format!("{plan}\n")).and_then(|()| File::open(&path)?.sync_all()).map_err(|error| {
+        discard(dirs);
+        format!("{} can't be written: {error}\nThe node's files are as they were.", path.display())
+    })?;
     rename(&first.join(WRITING), &first.join(WRITTEN)).map_err(|error| failure(first, &error))
 }
 

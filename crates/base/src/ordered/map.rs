@@ -1,4 +1,5 @@
-//! [`OrdMap`]. Its methods behave like those of `BTreeMap` with the same names.
+//! [`OrdMap`]. Its methods behave like those of `BTreeMap` with the same names. Two costs differ: an
+//! iterator's `len` visits every leaf, and an iterator's `last` visits every entry, so use `next_back`.
 
 use super::iter::{Entries, Keys, Pairs};
 use alloc::vec::{self, Vec};
@@ -6,10 +7,11 @@ use core::borrow::Borrow;
 use core::ops::{Bound, Index, RangeBounds};
 use core::{fmt, mem, slice};
 
-/// A leaf of a small map is split when it has this many entries.
-const LEAF_ENTRIES_MIN: usize = 64;
+/// A leaf of a small map is split at about this size.
+const LEAF_BYTES: usize = 2048;
 
-/// A leaf of a large map may have one entry for each this many leaves, since a split moves the later leaves.
+/// A leaf of a large map may hold `leaves / LEAVES_PER_ENTRY` entries. A split moves all later leaves, so
+/// splits must become rarer as the map grows.
 const LEAVES_PER_ENTRY: usize = 32;
 
 /// A map that iterates in the order of its keys.
@@ -48,7 +50,12 @@ impl<K, V> OrdMap<K, V> {
     }
 
     pub fn clear(&mut self) {
-        *self = Self::new();
+        // A map that is filled and cleared over and over keeps its only leaf.
+        match &mut self.leaves[..] {
+            [only] => only.clear(),
+            _ => self.leaves = Vec::new(),
+        }
+        self.len = 0;
     }
 
     pub fn iter(&self) -> Iter<'_, K, V> {
@@ -96,7 +103,8 @@ impl<K, V> OrdMap<K, V> {
             self.leaves = alloc::vec![Vec::new()];
         }
         let (count, len) = (self.leaves.len(), self.leaves[leaf].len());
-        if len >= (count / LEAVES_PER_ENTRY).next_power_of_two().max(LEAF_ENTRIES_MIN) {
+        let entries_min = (LEAF_BYTES / size_of::<(K, V)>().max(1)).clamp(8, 64);
+        if len >= (count / LEAVES_PER_ENTRY).max(entries_min).next_power_of_two() {
             // Keys often arrive in ascending order, and then leave full leaves behind.
             let kept = if leaf + 1 == count && slot == len { len } else { len / 2 };
             let upper = self.leaves[leaf].split_off(kept);
@@ -218,11 +226,6 @@ impl<K: Ord, V> OrdMap<K, V> {
             _ => {}
         }
         Pairs(entries)
-    }
-
-    /// Removes and returns the entries from `key` on.
-    pub fn split_off(&mut self, key: &K) -> Self {
-        self.extract_if((Bound::Included(key), Bound::Unbounded), |_, _| true).collect()
     }
 
     /// The position of `key`, or else the position at which it would be inserted.

@@ -85,10 +85,6 @@ impl<T: Ord> OrdSet<T> {
         Keys(self.0.range(range))
     }
 
-    pub fn split_off(&mut self, member: &T) -> Self {
-        Self(self.0.split_off(member))
-    }
-
     pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> + Clone {
         self.iter().filter(|member| !other.contains(*member))
     }

@@ -41,7 +41,7 @@ fn a_map_agrees_with_a_b_tree() {
                     map.retain(|_, value| *value % 5 != 0);
                     model.retain(|_, value| *value % 5 != 0);
                 }
-                2 if !grows => assert!(map.split_off(&key).into_iter().eq(model.split_off(&key))),
+                2 if !grows && step % 4 == 0 => _ = (map.clear(), model.clear()),
                 3..20 => {
                     let (range, ends) = (bounds(&mut rng, keys), Rng::new(step));
                     assert_eq!(map.range(range).len(), model.range(range).count());

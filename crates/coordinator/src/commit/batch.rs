@@ -9,7 +9,7 @@
 //! `PIPELINE_QUORUMS_MAX` quorums.
 
 use super::contention::{by_common_keys, lock_wait_max};
-use super::pipeline::{Pipeline, Target, error_following, is_stopping};
+use super::pipeline::{Pipeline, Target, error_following, error_stops_pipeline};
 use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -297,7 +297,7 @@ impl Coordinator {
         if result.is_ok() {
             self.commits.batches.record_latency(io.env.now().since(members[0].since));
         }
-        let is_stopped = result.as_ref().is_err_and(is_stopping);
+        let is_stopped = result.as_ref().is_err_and(error_stops_pipeline);
         let since = if is_stopped { members[0].since } else { io.env.now() };
         match result {
             Err(error) if members.len() == 1 => self.fail_member(raft, members.remove(0), error, &mut queued),
@@ -360,7 +360,7 @@ impl Coordinator {
             queued.push_front(BatchedTxn::of_pipeline(piece, since));
         }
         let Some(failed) = failed else { return };
-        let following = is_stopping(&error).then(|| error_following(&error));
+        let following = error_stops_pipeline(&error).then(|| error_following(&error));
         fail(BatchedTxn::of_pipeline(failed, since), error);
         if let Some(following) = following {
             queued.drain(..).for_each(|later| fail(later, following.clone()));

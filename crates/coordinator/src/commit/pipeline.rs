@@ -27,8 +27,8 @@ mod tests;
 
 pub use results::RequestResult;
 
-/// The key under which the front end files the commands of an optimistic transaction among those of shards. A
-/// pipeline stores `Target::Optimistic` instead.
+/// A placeholder group. The front end sorts the commands of an EXEC by shard, and uses this group for the
+/// commands that run in an optimistic transaction. A pipeline stores `Target::Optimistic` instead.
 pub const OPTIMISTIC: GroupId = GroupId::META;
 
 /// A pipeline is full at this many bytes. A larger request never joins a pipeline.
@@ -367,7 +367,7 @@ impl Request {
 }
 
 /// Whether a reply means that the commands behind it in its pipeline must not be executed. This is
-/// `is_stopping` for a reply that is already encoded.
+/// `error_stops_pipeline` for a reply that is already encoded.
 #[inline]
 pub fn stops_pipeline(reply: &[u8]) -> bool {
     reply.first() == Some(&b'-')
@@ -380,7 +380,7 @@ pub fn error_behind(reply: &[u8]) -> RequestError {
 }
 
 /// Whether a request's error means that the requests behind it in its pipeline must not be executed.
-pub(crate) fn is_stopping(error: &RequestError) -> bool {
+pub(crate) fn error_stops_pipeline(error: &RequestError) -> bool {
     error.is_retryable() || error.is_no_quorum() || error.is_unknown()
 }
 

@@ -11,7 +11,7 @@ use super::txn::{Remainder, Run};
 use crate::commit::CommitOwner;
 use crate::commit::batch::BatchedTxn;
 use crate::commit::contention::CONTENDED_ROUNDS;
-use crate::commit::pipeline::{Pipeline, error_following, is_stopping};
+use crate::commit::pipeline::{Pipeline, error_following, error_stops_pipeline};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use base::database::EventClass;
@@ -64,7 +64,7 @@ impl PendingPipeline {
         let unanswered = count.saturating_sub(results.len());
         self.succeed(results, events);
         match remainder {
-            Remainder::Failed(error) if is_stopping(error) => {
+            Remainder::Failed(error) if error_stops_pipeline(error) => {
                 events.push_back(failure(self.requests.take_parts(unanswered), error));
                 self.abandon(&error_following(error), events);
             }

@@ -1,4 +1,4 @@
-//! Translates the pub/sub commands, for clients, transactions and scripts.
+//! Turns the pub/sub commands of clients, transactions and scripts into requests to all nodes.
 
 use crate::args::owned_args;
 use bytes::Bytes;

@@ -1,6 +1,5 @@
 //! The side effects of scripts: published messages, log lines, and the called commands for MONITOR and the
-//! statistics. These effects are emitted only after the commit. Only CLIENT TRACKING sees a script's reads
-//! before the commit.
+//! statistics. These effects are emitted only after the commit.
 
 use crate::auth::audit::log_submitted;
 use crate::auth::log::Context;

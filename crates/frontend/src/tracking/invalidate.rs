@@ -352,7 +352,7 @@ impl Invalidator<'_> {
         }
     }
 
-    /// Closes a connection after its pending replies.
+    /// Turns CLIENT TRACKING off for a connection, and closes the connection after its pending replies.
     pub(crate) fn close_after_reply(&mut self, connection: ConnectionId) {
         if let Some(client) = self.connections.at(connection) {
             self.disable_tracking(client.id());

@@ -10,7 +10,7 @@ use crate::replica::Replica;
 use base::{Core, GroupId, OrdSet, Time};
 use env::{Env, Io};
 
-/// The deadlines of all replicas.
+/// The deadlines of all replicas, and the switches that suspend expiry.
 #[derive(Debug, Default)]
 pub struct Timers {
     protocols: Deadlines,

@@ -422,7 +422,7 @@ impl SessionState {
     fn advance_watermark(&mut self, watermark: u64) {
         if watermark > self.watermark {
             self.watermark = watermark;
-            self.rejected = self.rejected.split_off(&watermark);
+            self.rejected.extract_if(..watermark, |_, _| true).for_each(drop);
         }
     }
 }

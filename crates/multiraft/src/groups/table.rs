@@ -31,13 +31,13 @@ impl Replicas {
         self.0.get(group.0 as usize)?.active()
     }
 
-    /// Like `get`, but mutable. The layers above never get a mutable replica.
+    /// The active replica of a group, for a change. The layers above never get a mutable replica.
     #[inline]
     pub(crate) fn get_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
         self.0.get_mut(group.0 as usize)?.active_mut()
     }
 
-    /// Like `get_mut`, but also wakes the group, for a change that no flush of the replica follows.
+    /// The active replica of a group, for a change that no flush follows. The next tick looks at the group.
     #[inline]
     pub(crate) fn wake(&mut self, shared: &mut Shared, group: GroupId) -> Option<&mut Replica> {
         self.get_mut(group).inspect(|_| shared.wake(group))

@@ -61,7 +61,7 @@ impl Quotas {
 
 impl Memory {
     /// The bytes of writes to a database that each of `gateways` nodes may have in flight, if a limit applies
-    /// to the database. No leader knows what the other leaders are proposing, so this budget bounds the
+    /// to the database. No leader knows what the other leaders are proposing, so this quota bounds the
     /// overshoot.
     pub fn growth_quota(&self, database: DatabaseId, gateways: usize) -> Option<u64> {
         let concerned = self.quotas.all.iter().filter(|it| self.counts_for(it.limit, database));

@@ -34,7 +34,7 @@ impl Observers {
         }
     }
 
-    /// Like `record_slow`, but shares the bytes of a large write instead of copying them.
+    /// Queues a slow large write for the slow log. The write's bytes are shared, not copied.
     pub(crate) fn record_slow_upload(&mut self, env: &Env, waiter: Waiter, op: &Bytes) {
         self.slow_ops.extend(slow_client(env, waiter).map(|ticket| (ticket, op.clone(), Vec::new())));
     }

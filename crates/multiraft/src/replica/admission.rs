@@ -1,5 +1,4 @@
-//! Admission control at the leader: the memory, disk and clock checks before a proposal, and the accounting
-//! of memory that pending operations add or free.
+//! Admission control at the leader: the memory, disk and clock checks before a proposal.
 
 use super::Replica;
 use super::clock::ShardClock;
@@ -95,7 +94,7 @@ impl Admission<'_> {
         Ok(())
     }
 
-    /// Like `admit`, for one shard's part of a cross-shard transaction.
+    /// Checks and reserves memory for one shard's part of a cross-shard transaction.
     pub(super) fn admit_part(&mut self, cx: &mut Context, prepare: &Prepare) -> Result<(), RequestError> {
         let Some((condition, part)) = lock_set::decode(&prepare.operations) else { return Ok(()) };
         let op = Op::Transaction(part);

@@ -194,7 +194,7 @@ impl Replica {
     }
 }
 
-/// Decides whether this replica emits an entry's keyspace events, and returns the decision. Events go to
+/// Decides whether a replica emits an entry's keyspace events, and returns the decision. Events go to
 /// all nodes, so only one replica emits them: the replica that has proposed the entry, even if it no
 /// longer leads.
 fn listen_for_events(

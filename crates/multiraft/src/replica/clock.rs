@@ -73,7 +73,8 @@ impl ShardClock {
         self.last_time = self.last_time.max(time);
     }
 
-    /// Sets the time back to `to`. A shard's step has an `entry`, and lasts until that entry is applied.
+    /// Sets the time back to `to`. A shard logs its step as `entry`, and the step lasts until that entry is
+    /// applied. The local group rewinds without an entry.
     pub(super) fn set_back(&mut self, to: UnixMillis, entry: Option<Index>) {
         if let Some(index) = entry {
             self.step_back.proposed = Some((index, self.last_time));

@@ -79,7 +79,7 @@ impl Replica {
     }
 }
 
-/// Whether the acknowledgement in a request of node `from` confirms this leader for that request.
+/// Whether the acknowledgement in a request of node `from` confirms the leader `raft` for that request.
 pub(super) fn is_confirmed_by(raft: &Raft, from: NodeId, acknowledgement: Option<Acknowledgement>) -> bool {
     let is_confirmed = acknowledgement.is_some_and(|it| it.replica.node == from && raft.is_confirmed_by(it));
     if is_confirmed {

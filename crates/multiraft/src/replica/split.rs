@@ -140,7 +140,7 @@ impl Replica {
     }
 }
 
-/// Estimates how many of this replica's `bytes` belong to other shards, by their share of the slots.
+/// Estimates how many of a replica's `bytes` belong to other shards, by their share of the slots.
 /// `None` unless the replica has yet to apply a split that the catalog has finished.
 #[inline]
 pub(crate) fn part_to_split_off(

@@ -187,12 +187,12 @@ impl Replica {
     }
 
     pub(super) fn transfer_to(&mut self, cx: &mut Context, successor: ReplicaId) {
-        if self.txns.close_read_windows(cx.env.now()) && self.begin(cx, successor) {
+        if self.txns.close_read_windows(cx.env.now()) && self.start_transfer(cx, successor) {
             self.transfer_at = cx.env.now();
         }
     }
 
-    fn begin(&mut self, cx: &mut Context, successor: ReplicaId) -> bool {
+    fn start_transfer(&mut self, cx: &mut Context, successor: ReplicaId) -> bool {
         if self.is_serving() && self.is_shard() {
             self.release_time_bound(cx);
             self.propose(cx);
@@ -219,7 +219,7 @@ impl Replica {
         });
         match successor {
             Some(_) if !self.txns.close_read_windows(cx.env.now()) => true,
-            Some(successor) => self.begin(cx, successor),
+            Some(successor) => self.start_transfer(cx, successor),
             None => has_any,
         }
     }

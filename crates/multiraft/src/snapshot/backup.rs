@@ -1,7 +1,7 @@
 //! A replica's side of a full backup: a snapshot at the barrier, which stays pinned until it has been read.
 
 use super::Snapshots;
-use super::create::{CATCH_UP_GRACE, SnapshotStarter, serve_chunk};
+use super::create::{CATCH_UP_GRACE, SnapshotControl, serve_chunk};
 use crate::disk::DiskState;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
@@ -25,7 +25,7 @@ impl Snapshots {
     }
 }
 
-impl SnapshotStarter<'_> {
+impl SnapshotControl<'_> {
     /// Abandons the snapshot of a barrier that has failed.
     pub fn unpin(&mut self, env: &mut Env, id: SnapshotId) {
         self.snapshots.pinned_until = Time::ZERO;

@@ -66,8 +66,9 @@ pub(super) struct SnapshotWriter {
     sealed: Option<(Token, SnapshotRecord)>,
 }
 
-/// A handle that begins a replica's snapshots. It changes the state machine only to start a snapshot there.
-pub struct SnapshotStarter<'a> {
+/// A handle that begins, pins, leases and aborts a replica's snapshots. It changes no data in the state
+/// machine.
+pub struct SnapshotControl<'a> {
     pub(super) snapshots: &'a mut Snapshots,
     pub(super) machine: &'a mut StateMachine,
     pub(super) raft: &'a Raft,
@@ -260,7 +261,7 @@ impl Snapshots {
     }
 }
 
-impl SnapshotStarter<'_> {
+impl SnapshotControl<'_> {
     /// Begins a snapshot if the log is long enough, or if a snapshot is needed for another reason. Returns
     /// whether a snapshot has begun.
     pub(super) fn begin_if_due(&mut self, cx: &mut Context, log_bytes_max: u64, pinned: bool) -> bool {
@@ -343,10 +344,10 @@ impl SnapshotStarter<'_> {
 }
 
 impl Replica {
-    pub(super) fn snapshot_starter(&mut self) -> SnapshotStarter<'_> {
+    pub(super) fn snapshot_starter(&mut self) -> SnapshotControl<'_> {
         let applied_id = self.applied_id();
         let Self { snapshots, machine, raft, split, values, .. } = self;
-        SnapshotStarter { snapshots, machine, raft, split, values, applied_id }
+        SnapshotControl { snapshots, machine, raft, split, values, applied_id }
     }
 
     /// Handles a completed chunk or manifest write, of a snapshot being created or installed. Writes are
@@ -444,7 +445,7 @@ mod tests {
             snapshots.add_log_bytes(more_bytes);
             split.is_log_needed = is_log_needed;
             let (snapshots, machine, split) = (&mut snapshots, &mut machine, &split);
-            let mut starter = SnapshotStarter { snapshots, machine, raft, split, values, applied_id };
+            let mut starter = SnapshotControl { snapshots, machine, raft, split, values, applied_id };
             assert_eq!(starter.begin_if_due(&mut node.context(), 1000, false), begins);
         }
         assert!(snapshots.is_writing(applied_id) && snapshots.log_bytes() == 0);

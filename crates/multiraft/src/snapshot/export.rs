@@ -3,7 +3,7 @@
 
 use super::Snapshots;
 use super::chunks::Filled;
-use super::create::{SnapshotStarter, SnapshotWriter};
+use super::create::{SnapshotControl, SnapshotWriter};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, GroupId, NodeId, Time};
@@ -40,7 +40,7 @@ impl Snapshots {
     }
 }
 
-impl SnapshotStarter<'_> {
+impl SnapshotControl<'_> {
     /// Keeps the snapshot from being replaced while it is read, unless the log grows too large.
     pub fn keep(self, now: Time) {
         self.snapshots.keep(now);
@@ -131,7 +131,7 @@ impl Replica {
 
 impl MultiRaft {
     /// The snapshots of a group's local replica, for an export or a backup. Wakes the group.
-    pub fn snapshots_of(&mut self, group: GroupId) -> Option<SnapshotStarter<'_>> {
+    pub fn snapshots_of(&mut self, group: GroupId) -> Option<SnapshotControl<'_>> {
         self.replica_mut(group).map(Replica::snapshot_starter)
     }
 

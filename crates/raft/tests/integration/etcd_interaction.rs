@@ -497,7 +497,7 @@ fn expected(case: &Case) -> OrdMap<u32, Expected> {
         } else if was_in_entries && words.get(1).is_some_and(|word| word.starts_with("Entry")) {
             in_entries = true;
             let index = line.split(['/', ' ']).nth(1).and_then(|text| text.parse().ok()).expect("an index");
-            of.entries.split_off(&index);
+            of.entries.retain(|at, _| *at < index);
             of.entries.insert(index, line.to_owned());
         } else if line.contains("switched to configuration") {
             let number = words[1].parse().expect("a replica");

@@ -344,9 +344,9 @@ impl<'a> Writer<'a> {
             } else {
                 "deleted or evicted meanwhile".into()
             };
-            let (found, sent) = (grouped(found), human::keys(sent.total()));
+            let (found, sent) = (grouped(found), grouped(sent.total()));
             return Err(format!(
-                "database {index} has only {found} of the {sent} restored. The others were {cause}"
+                "database {index} has only {found} of the {sent} keys that were restored. The others were {cause}"
             ));
         }
         self.save(destination, cluster)?;

@@ -130,7 +130,7 @@ fn an_error_and_its_reply_stop_a_pipeline_alike() {
         (OutOfMemory, None),
     ] {
         assert_eq!(
-            [is_stopping(&error), stops_pipeline(&error.to_resp())],
+            [error_stops_pipeline(&error), stops_pipeline(&error.to_resp())],
             [following.is_some(); 2],
             "{error}"
         );

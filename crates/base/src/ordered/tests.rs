@@ -30,7 +30,7 @@ fn a_map_agrees_with_a_b_tree() {
             match rng.below(400) {
                 0 => {
                     let (range, count) = (bounds(&mut rng, keys), rng.below(300) as usize);
-                    let is_match = |key: &u64, _: &mut u64| key % 7 != 0;
+                    let is_match = |key: &u64, _: &mut u64| !key.is_multiple_of(7);
                     assert!(
                         map.extract_if(range, is_match)
                             .take(count)

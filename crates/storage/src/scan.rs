@@ -151,12 +151,7 @@ impl<'i, F: DiskFile> Scanner<'i, F> {
             let mut candidates = Vec::new();
             for image in self.images {
                 let end = image.len().min(self.longest).min(start + WINDOW_BYTES + HEADER_BYTES).max(start);
-                image.with(start..end, |bytes| {
-                    let marks = (start..).step_by(ALIGNMENT).zip(bytes.get(SEGMENT_AT..)?.chunks(ALIGNMENT));
-                    candidates
-                        .extend(marks.filter(|(_, it)| it.first_chunk() == Some(&mark)).map(|(at, _)| at));
-                    Some(())
-                });
+                image.with(start..end, |bytes| find_marks(bytes, start, mark, &mut candidates));
             }
             candidates.sort_unstable();
             candidates.into_iter().find(|at| self.header(*at).is_some_and(|header| header.batch >= batch))
@@ -171,6 +166,14 @@ impl<'i, F: DiskFile> Scanner<'i, F> {
         (self.batch, self.offset, self.scan.end) = (header.batch, Some(end as usize), end);
         ScannedRecord { offset: offset as u64, end, header, body }
     }
+}
+
+/// Appends the offset of each possible header in `bytes` that has this `mark`. The bytes begin at offset
+/// `start`. The search isn't generic, so that it is optimized with this crate even if its caller isn't.
+fn find_marks(bytes: &[u8], start: usize, mark: [u8; 8], offsets: &mut Vec<usize>) -> Option<()> {
+    let marks = (start..).step_by(ALIGNMENT).zip(bytes.get(SEGMENT_AT..)?.chunks(ALIGNMENT));
+    offsets.extend(marks.filter(|(_, it)| it.first_chunk() == Some(&mark)).map(|(at, _)| at));
+    Some(())
 }
 
 impl<F: DiskFile> Iterator for Scanner<'_, F> {

@@ -393,7 +393,7 @@ mod tests {
     use env::api::ClientId;
 
     #[test]
-    fn a_noloop_client_is_told_only_of_the_changes_of_others() {
+    fn a_noloop_client_gets_only_the_invalidations_of_others() {
         let (mut node, _) = Fixture::new();
         node.state.tracking.enable(CLIENT, Tracker { no_loop: true, ..Tracker::default() });
         node.state.tracking.mark(CLIENT, b"k");

@@ -1007,7 +1007,7 @@ pub fn pipeline(commands: &str) -> Vec<u8> {
         let args: Vec<String> = command.split(' ').map(|arg| arg.replace('·', " ")).collect();
         request(&args.iter().map(String::as_str).collect::<Vec<_>>())
     };
-    commands.split("; ").flat_map(encode).collect()
+    commands.split("; ").map(encode).collect::<Vec<_>>().concat()
 }
 
 /// Like [`receive`], as one line without QUEUED.

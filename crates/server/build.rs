@@ -9,9 +9,10 @@ use std::path::PathBuf;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed=mimalloc_user.c");
     let include = PathBuf::from(std::env::var_os("DEP_MIMALLOC_INCLUDE").expect("libmimalloc-sys sets it"));
     cc::Build::new()
-        .file(include.join("../src/static.c"))
+        .file("mimalloc_user.c")
         .include(&include)
         // The kernel chooses the addresses, and so reuses them.
         .define("MI_NO_ALIGNED_HINT", "1")

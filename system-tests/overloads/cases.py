@@ -504,6 +504,18 @@ def fragmented_cache(trial: Trial) -> None:
     trial.write_small_keys()
 
 
+def medium_values(trial: Trial) -> None:
+    """A few of these values fill a page of the allocator. New values must reuse the room of evicted values."""
+    trial.start(1, "--maxmemory=1gb")
+    trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    with trial.connect() as client:
+        for value_bytes in (30_000, 50_000, 63_000):
+            for number in range(300 * MB // value_bytes):
+                client("SET", f"{value_bytes}:{number}", b"v" * value_bytes)
+            client("FLUSHALL")
+            time.sleep(3)
+
+
 def cold_loads(trial: Trial) -> None:
     """The data is twice the cap, and mostly on disk. Many clients at once then need several large values each."""
     trial.start(1, "--value-cache-bytes=64mb")
@@ -789,6 +801,7 @@ CASES: dict[str, Case] = {
     "mapping-churn": mapping_churn,
     "diagnostic-logs": diagnostic_logs,
     "fragmented-cache": fragmented_cache,
+    "medium-values": medium_values,
     "growing-documents": partial(
         growing_elements,
         lambda n, text: ["HSET", f"document:{n}", "tag", text],

@@ -158,7 +158,9 @@ pub(crate) async fn try_member(
     if reply.as_deref() == Ok(credential::CHALLENGE) {
         reply = exchange(&mut stream, &credential::encode(&request.0, settings.node.seeds.password)).await;
     }
-    let reply = reply.map_err(|error| format!("{error} (does the cluster have a majority?)"))?;
+    let reply = reply.map_err(|error| {
+        format!("{error} (does the cluster have a majority, and is its upgrade complete?)")
+    })?;
     let Reply(reply) =
         Reply::from_bytes(reply).map_err(|error| format!("its answer can't be read: {error}"))?;
     Ok((reply, request.0.addresses))

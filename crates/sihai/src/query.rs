@@ -46,8 +46,12 @@ pub(crate) fn leaders_view(mut report: Report, peers: &PeerReports) -> Report {
 
 /// Parses the JSON report that `address` has sent.
 pub(crate) fn parse(address: &str, json: &str) -> Result<Report, String> {
-    serde_json::from_str(json)
-        .map_err(|error| format!("{address} sent a report that this release can't parse: {error}"))
+    serde_json::from_str(json).map_err(|error| {
+        format!(
+            "{address} sent a report that this release can't parse: {error}. If that node runs a release before \
+             0.4.0, ask it with the sihai of its own release"
+        )
+    })
 }
 
 /// Queries the connected nodes for the data that only they have: their readiness, their followers' lag, and

@@ -131,6 +131,7 @@ impl<'a> Inspector<'a> {
             format!("the new --zone of node {} takes effect only once the replicas fit: {figures}", status.me)
         }));
         status.notes = self.placement_notes(meta);
+        status.notes.extend(self.hold_note(meta));
         status.notes.extend(self.raft.balancer_obstacle().map(String::from));
         status.notes.extend(self.raft.memory().refuses_local_writes().then(|| {
             format!(

@@ -26,6 +26,7 @@ fn a_held_version_stays_through_an_upgrade_and_a_rollback_and_rises_when_the_hol
     }
     let client = world.connect(2);
     assert!(world.call(client, "CONFIG GET cluster-version-hold").ends_with("yes\r\n"));
+    assert!(world.call(client, "SIHAI STATUS").contains("the cluster version is held at 26"));
     assert_eq!(world.call(client, "CONFIG SET cluster-version-hold no"), "+OK\r\n");
     world.until("the version rises", |world| world.status(3).cluster_version == CLUSTER_VERSION);
 }

@@ -114,13 +114,13 @@ impl Inspector<'_> {
     }
 
     fn node_reasons(&self, meta: &Catalog) -> Vec<String> {
-        let mut reasons = Vec::from_iter(self.starting_or_draining().map(String::from));
+        let mut reasons = self.upgrade_obstacles(meta);
+        reasons.extend(self.starting_or_draining().map(String::from));
         if self.raft.view().removed && self.raft.service().is_draining() {
             reasons.push(
                 "this node was removed from its cluster, so its view is out of date: ask a member".into(),
             );
         }
-        reasons.extend(self.upgrade_obstacles(meta));
         reasons.extend(self.state.startup.awaits_password().then(|| AWAITS_PASSWORD.into()));
         if let Some(awaited) = meta.awaited_members() {
             let joined = meta.hosts().engines.len();
@@ -172,9 +172,19 @@ impl Inspector<'_> {
         });
         let explain = |obstacle| {
             let version = meta.version();
-            format!("no data is served before the cluster version has risen from {version}, and {obstacle}")
+            format!(
+                "this release serves no data before the cluster version has risen from {version}, and {obstacle}"
+            )
         };
         hold.into_iter().chain(members).map(explain).collect()
+    }
+
+    /// A reminder of a hold that keeps the cluster version below the newest version of this release.
+    pub(super) fn hold_note(&self, meta: &Catalog) -> Option<String> {
+        let version = meta.version();
+        (is_held(meta) && version < self.env.config().cluster_version_max && !self.env.awaits_upgrade()).then(|| {
+            format!("the cluster version is held at {version}: CONFIG SET {VERSION_HOLD} no completes the upgrade")
+        })
     }
 
     /// Describes this node's faults that make it unready.

@@ -36,7 +36,7 @@
 //! | `Wakeups` | registers and wakes blocked commands | `WaitQueue` |
 //! | `Follower` | executes reads at a granted point | `ReadQueue`, the keys' access records |
 //! | `ValueLoader` | loads cold values | `ReplicaValues`, the value cache, Raft's need for a snapshot |
-//! | `SnapshotControl` | begins, pins and aborts snapshots | `Snapshots`, the state machine's running snapshot |
+//! | `SnapshotControl` | begins, pins and aborts snapshots | `Snapshots`, the running snapshot |
 //!
 //! # Paths
 //!

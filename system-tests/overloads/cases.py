@@ -509,11 +509,9 @@ def medium_values(trial: Trial) -> None:
     trial.start(1, "--maxmemory=1gb")
     trial.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     with trial.connect() as client:
-        for value_bytes in (30_000, 50_000, 63_000):
-            for number in range(300 * MB // value_bytes):
-                client("SET", f"{value_bytes}:{number}", b"v" * value_bytes)
-            client("FLUSHALL")
-            time.sleep(3)
+        for number in range(10_000):
+            client("SET", number, b"v" * 50_000)
+    trial.write_small_keys()
 
 
 def cold_loads(trial: Trial) -> None:

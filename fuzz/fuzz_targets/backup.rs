@@ -1,15 +1,16 @@
 //! The objects of a backup: their names, their envelope, and a restore from arbitrary contents.
 #![no_main]
 
+use backup::inventory::{Browse, Content, Inventory, Listed, Probe, Scope};
+use backup::restore::{Archive, Restore, Spool, Visit};
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use backup::inventory::{Browse, Content, Inventory, Listed, Probe, Scope};
-use backup::restore::{Archive, Restore, Spool, Visit};
 use server::archive::envelope;
 use std::collections::BTreeMap;
 
-const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/sihai/tests/integration/trouble/backup-1");
+const BACKUP: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/sihai/tests/integration/trouble/backup-1");
 
 /// A recorded backup, so that the changes reach the decoders behind the manifest.
 static RECORDED: std::sync::LazyLock<Objects> = std::sync::LazyLock::new(|| {

@@ -4,9 +4,9 @@
 
 use base::codec::{Decode, Encode};
 use bytes::Bytes;
-use libfuzzer_sys::fuzz_target;
-use catalog::{Catalog};
+use catalog::Catalog;
 use catalog::command::{CatalogCommand, CatalogOutcome};
+use libfuzzer_sys::fuzz_target;
 
 fn reads_back<T: Decode + Encode>(bytes: &[u8]) -> Option<T> {
     let bytes = Bytes::copy_from_slice(bytes);
@@ -17,7 +17,11 @@ fn reads_back<T: Decode + Encode>(bytes: &[u8]) -> Option<T> {
 
 fuzz_target!(|input: (Vec<(u16, &[u8])>, Vec<&[u8]>)| {
     let (edits, commands) = input;
-    let initial = Catalog::bootstrap(&node::Config { shards: 4, ..node::Config::default() }.initial_cluster(), 1, [1, 2]);
+    let initial = Catalog::bootstrap(
+        &node::Config { shards: 4, ..node::Config::default() }.initial_cluster(),
+        1,
+        [1, 2],
+    );
     let mut state = initial.to_bytes().to_vec();
     for (at, bytes) in edits {
         let at = usize::from(at) % state.len();

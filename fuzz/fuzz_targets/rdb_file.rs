@@ -2,8 +2,8 @@
 //! reading resumes. Decoded keys are converted to commands, and written and read again.
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use keyspace::rdb::file::{Checkpoint, Item, Reader, Writer};
+use libfuzzer_sys::fuzz_target;
 use sihai::load::held::HeldValue;
 use sihai::load::plan::RestorePlan;
 use sihai::origin::Origin;

@@ -40,7 +40,8 @@ fuzz_target!(|bytes: &[u8]| {
     indexes.define(&[Definition { id: 1, database: DATABASE, schema }].into(), &mut keyspace, 16);
     for args in WRITES.map(words) {
         let (mut db, mut reply) = (keyspace.database(DATABASE, NOW), Vec::new());
-        let context = &mut command::Context::new(&mut db, DATABASE, &args, Writer::new(&mut reply, Protocol::Resp2));
+        let context =
+            &mut command::Context::new(&mut db, DATABASE, &args, Writer::new(&mut reply, Protocol::Resp2));
         command::run(command::resolve(&args).expect("the command exists"), context).expect("it is valid");
     }
     indexes.work(&mut keyspace, usize::MAX);

@@ -55,7 +55,12 @@ enum Edit<'a> {
 }
 
 fn options(salt: u32) -> Options {
-    Options { segment_bytes: Options::SEGMENT_BYTES_MIN, salt, snapshot_sync_bytes: 1024, ..Options::default() }
+    Options {
+        segment_bytes: Options::SEGMENT_BYTES_MIN,
+        salt,
+        snapshot_sync_bytes: 1024,
+        ..Options::default()
+    }
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {

@@ -3,11 +3,11 @@
 #![no_main]
 
 use base::codec::{Decode, Encode};
-use base::{Core, DatabaseId, Duration, GroupId, NodeId, Outbox, SessionId, Time, UnixMillis};
+use base::{Core, DatabaseId, Duration, GroupId, NodeId, OrdMap, Outbox, SessionId, Time, UnixMillis};
 use bytes::Bytes;
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use twophase::participant::{self, Participant};
 use twophase::{
     Coordinator, CoordinatorConfig, Lock, Locks, Mode, Operation, Part, ParticipantConfig, Reply, Request,
@@ -140,7 +140,7 @@ impl World {
             }
             Step::Read { key } => {
                 self.ticket += 1;
-                let parts = BTreeMap::from([(OWN, Self::part(key, Mode::Shared))]);
+                let parts = OrdMap::from([(OWN, Self::part(key, Mode::Shared))]);
                 self.client(coordinator::Input::Read {
                     ticket: self.ticket,
                     parts,
@@ -179,7 +179,10 @@ impl World {
             Step::Pass => {
                 if let Some(token) = self.barriers.pop_front() {
                     let lease_until = Some(self.now + Duration::from_millis(50));
-                    self.shard(participant::Input::BarrierPassed { token, window: lease_until.map(participant::Window::Leased) });
+                    self.shard(participant::Input::BarrierPassed {
+                        token,
+                        window: lease_until.map(participant::Window::Leased),
+                    });
                 }
             }
             Step::Lead(leads) => {

@@ -108,9 +108,10 @@ impl Service<'_> {
 
     /// The node for Sentinel clients. Among the serving nodes, the nodes in `leader-zone` come first, and
     /// then the nodes near a quorum. Among equals, the recorded primary is chosen, or else the oldest node.
-    /// `None` while this node is cut off, because it can't know.
+    /// `None` while this node is cut off, because it can't know, and while it awaits an upgrade.
     pub fn primary(&self, env: &Env) -> Option<NodeId> {
-        let catalog = self.replicas.catalog().filter(|_| self.state.outage.is_none())?;
+        let catalog =
+            self.replicas.catalog().filter(|_| self.state.outage.is_none() && !env.awaits_upgrade())?;
         let serving = catalog.active().map(|(node, _)| node).filter(|node| self.serves_clients(env, *node));
         let recorded = catalog.primary();
         serving.min_by_key(|node| {

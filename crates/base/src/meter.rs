@@ -1,7 +1,7 @@
 //! The meter, which keeps one request within its memory allowance.
 //!
 //! If the size of a request's arguments doesn't bound an allocation, the code first charges the bytes to a
-//! [`Meter`], and gives up if the charge is refused. *Work* is temporary data and the reply, and *growth* is
+//! `Meter`, and gives up if the charge is refused. *Work* is temporary data and the reply, and *growth* is
 //! data that stays.
 //!
 //! A charge is a logical size: the length of the data plus a constant for each element. It doesn't depend on

@@ -4,7 +4,7 @@
 //!
 //! A failure to print never interrupts the work, because a recovery or a restore must not stop halfway when a
 //! reader such as `head` leaves. SIGPIPE stays ignored for the same reason. A closed pipe is no error at all.
-//! [`finish`] reports any other failure of standard output, such as a full disk.
+//! `finish` reports any other failure of standard output, such as a full disk.
 
 use std::fmt::Arguments;
 use std::io::{self, Write};

@@ -1,8 +1,8 @@
 //! Limits the memory that logged operations use (`docs/decisions/0060-memory.md`).
 //!
 //! If a replica's memory is capped, the leader logs a [`Grant`] of memory with each entry that has a metered
-//! command. The entries in flight share the same free memory, so the [`History`] records how much each entry
-//! has kept. Each operation has a [`Spending`], which gives each command a meter for the remaining memory.
+//! command. The entries in flight share the same free memory, so the `History` records how much each entry
+//! has kept. Each operation has a `Spending`, which gives each command a meter for the remaining memory.
 //!
 //! Invariant: whether an operation overdraws (exceeds its memory) depends only on the log, never on the node
 //! that applies it.

@@ -48,7 +48,7 @@ struct Relocation {
     address: String,
 }
 
-/// What this node knows of removals that its catalog may not show.
+/// The removal notices and the readmitted nodes, which this node's catalog may not show.
 #[derive(Debug, Default)]
 pub struct Removals {
     /// When a member first reported that this node was removed from the cluster.

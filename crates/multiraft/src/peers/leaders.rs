@@ -25,7 +25,7 @@ pub struct LeaderHint {
     pub majority: Option<u32>,
 }
 
-/// What the other nodes have reported about the groups' leaders.
+/// The last known leader of each group, and the quorum sizes that the leaders have reported.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderHints {
     by_group: Vec<LeaderHint>,

@@ -14,6 +14,8 @@ fn main() {
     cc::Build::new()
         .file("mimalloc_user.c")
         .include(&include)
+        // `mimalloc_user.c` includes `static.c`, which lies in `src` beside the directory of the headers.
+        .include(include.with_file_name("src"))
         // The kernel chooses the addresses, and so reuses them.
         .define("MI_NO_ALIGNED_HINT", "1")
         // Otherwise every page outside an arena would need its own 256 MiB of addresses.

@@ -10,4 +10,4 @@
 #undef MI_MAX_RECLAIM_OBJ_SIZE
 #define MI_MAX_RECLAIM_OBJ_SIZE MI_LARGE_MAX_OBJ_SIZE
 
-#include "../src/static.c"
+#include "static.c"

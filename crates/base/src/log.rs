@@ -115,10 +115,16 @@ impl Membership {
         self.is_voter(replica) || self.learners.contains(&replica)
     }
 
-    /// All voters and learners.
-    pub fn members(&self) -> OrdSet<ReplicaId> {
+    /// The replicas that have a vote, in either half.
+    pub fn all_voters(&self) -> OrdSet<ReplicaId> {
         let mut all = self.voters.clone();
         all.extend(&self.outgoing);
+        all
+    }
+
+    /// All voters and learners.
+    pub fn members(&self) -> OrdSet<ReplicaId> {
+        let mut all = self.all_voters();
         all.extend(&self.learners);
         all
     }

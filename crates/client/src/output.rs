@@ -39,9 +39,14 @@ macro_rules! errln {
 
 /// Writes text to standard output, and remembers a failure for [`finish`].
 pub fn write_stdout(text: Arguments<'_>) {
+    print_stdout_by(|| io::stdout().write_fmt(text));
+}
+
+/// Calls a function that writes to standard output itself, and remembers its failure for [`finish`].
+pub fn print_stdout_by(print: impl FnOnce() -> io::Result<()>) {
     let mut stdout = io::stdout().lock();
     if FAILURE.get().is_none()
-        && let Err(error) = stdout.write_fmt(text).and_then(|()| stdout.flush())
+        && let Err(error) = print().and_then(|()| stdout.flush())
     {
         FAILURE.get_or_init(|| error);
     }

@@ -40,7 +40,7 @@ use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::op::Op;
 
-mod components;
+mod handles;
 
 /// The state of the front end's features. The contents of each field are private to the module that defines
 /// its type.

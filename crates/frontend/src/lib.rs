@@ -7,17 +7,17 @@
 //!
 //! The node owns a [`FrontendState`] and the [`Connections`], and borrows them with the lower layers as a
 //! [`Frontend`] for each call. The node passes inputs and results to the `handle_*` methods of the
-//! `Frontend` and of its components, and calls the `Frontend` in each tick and flush. [`Inspector`] is the
+//! `Frontend` and of its handles, and calls the `Frontend` in each tick and flush. [`Inspector`] is the
 //! read-only counterpart, which collects the node's status.
 //!
-//! # Components
+//! # Handles
 //!
 //! A function's signature shows what the function can change. The code of a feature takes the first of these
 //! forms that suffices:
 //!
 //! 1. A function of the layers that it names, or a method of the feature's state struct.
-//! 2. A method of a *component*: a handle that borrows the feature's state and the layers that the feature
-//!    uses. `frontend::components` lends out most components, and shows what each one borrows.
+//! 2. A method of a *handle*: a struct that borrows the feature's state and the layers that the feature
+//!    uses. `frontend::handles` lends out most handles, and shows what each one borrows.
 //! 3. A method of [`Frontend`], if the code connects several features. Examples are dispatch, EXEC, and the
 //!    closing of a connection.
 //!
@@ -28,15 +28,14 @@
 //!   or suspend a connection, through `env::ReplySink`. The node hands over all other results from queues.
 //! - A feature's state is one struct, whose fields are private to its module. The same rule applies to a
 //!   feature's state in a `Client`. Only `connection` can change the other fields of a `Client`.
-//! - No component can reach the `Frontend`. A component may use only the components that follow it in the
-//!   list below.
+//! - No handle can reach the `Frontend`. A handle may use only the handles that follow it in the list below.
 //! - `commands` calls the features. Its entry point is `run_node_command`, for `dispatch` and for EXEC.
 //!
 //! # Modules, from the top down
 //!
-//! Each module is followed by its components. A module imports `frontend` and the modules after it.
+//! Each module is followed by its handles. A module imports `frontend` and the modules after it.
 //!
-//! 1. `frontend`: the state, the handle, and the steps of a tick and a flush.
+//! 1. `frontend`: the state, the `Frontend`, and the steps of a tick and a flush.
 //! 2. `dispatch` (`ShardReader`): checks and routes a command, and submits it if it concerns one shard. The
 //!    overview of `dispatch` lists the paths by which a data command is executed.
 //! 3. Commands that run on no shard:

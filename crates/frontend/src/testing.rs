@@ -15,7 +15,7 @@ use resp::Protocol;
 /// The id of the fixture's first client.
 pub(crate) const CLIENT: ClientId = ClientId(1);
 
-/// The state and the layers that the components borrow.
+/// The state and the layers that the handles borrow.
 pub(crate) struct Fixture {
     pub(crate) state: FrontendState,
     pub(crate) connections: Connections,

@@ -18,7 +18,7 @@ use crate::types::hashes::HashValue;
 use crate::undo::UndoScope;
 use crate::usage::Usage;
 use crate::view::View;
-use base::database::{EventClass, EventClasses};
+use base::database::{EventClass, EventClasses, Kind};
 use base::{DatabaseId, Revision, UnixMillis};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -186,6 +186,11 @@ impl Keyspace {
     /// Whether some field of a hash expires.
     pub fn has_expiring_fields(&self) -> bool {
         self.stores.iter().any(|store| store.field_deadlines.len() > 0)
+    }
+
+    /// Whether a database stores a key of this type, even if that key has expired.
+    pub fn has_kind(&self, id: DatabaseId, kind: Kind) -> bool {
+        self.store(id).is_some_and(|index| self.stores[index].table.has_kind(kind))
     }
 
     /// Up to `limit` keys that have expired at `now` or have expired fields, earliest deadline first. The

@@ -61,6 +61,8 @@ mod digest;
 mod encodings;
 /// Copies of a few keys, for operations on another thread.
 mod fork;
+/// The number of keys of each type.
+mod kind_counts;
 /// Incremental freeing of deleted data.
 mod lazy_free;
 /// One database, and its primitive writes.

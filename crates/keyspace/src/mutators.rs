@@ -136,7 +136,10 @@ impl Store {
     pub(crate) fn replace(&mut self, position: Position, record: Record) -> Record {
         let entry = self.table.get_mut(position, record.key()).expect("the caller has seen the key");
         let indexes = [&mut self.deadlines, &mut self.field_deadlines];
-        swap(entry, record, &mut self.memory_bytes, indexes)
+        let kind = record.kind();
+        let old = swap(entry, record, &mut self.memory_bytes, indexes);
+        self.table.change_kind(position, old.kind(), kind);
+        old
     }
 
     /// Changes a stored collection and updates the memory accounting. The caller must call
@@ -406,6 +409,7 @@ impl Change<'_> {
                     let indexes = [&mut store.deadlines, &mut store.field_deadlines];
                     let record = Record::of_string(meta, key, (value, annotation));
                     let old = swap(entry, record, &mut store.memory_bytes, indexes);
+                    store.table.change_kind(position, old.kind(), Kind::String);
                     self.release(position, old);
                 }
                 prior

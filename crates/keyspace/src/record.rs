@@ -449,7 +449,11 @@ fn push_head(bytes: &mut Vec<u8>, meta: RecordMeta, key: &[u8], annotation: &[u8
     bytes.extend_from_slice(key);
 }
 
-fn code_of(kind: Kind) -> u8 {
+/// The number of types of values.
+pub(crate) const KINDS: usize = KIND as usize + 1;
+
+/// The code of a type in a record. Every code is below `KINDS`.
+pub(crate) fn code_of(kind: Kind) -> u8 {
     match kind {
         Kind::String => 0,
         Kind::List => 1,

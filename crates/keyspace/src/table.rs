@@ -1,6 +1,7 @@
 //! The entries of one database, ordered by slot and then by hash. Slots are allocated in pages, so that a
 //! shard pays only for the slots that it uses.
 
+use crate::kind_counts::KindCounts;
 use crate::page_bytes::PageBytes;
 use crate::position::Position;
 use crate::prefetch::prefetch_record;
@@ -28,6 +29,7 @@ pub(crate) struct Table {
 #[derive(Debug)]
 struct Page {
     len: u64,
+    kinds: KindCounts,
     occupied: Occupied,
     slots: [Slot; SLOTS],
 }
@@ -60,7 +62,12 @@ impl Occupied {
 
 impl Page {
     fn empty() -> Box<Self> {
-        Box::new(Self { len: 0, occupied: Occupied::default(), slots: [const { Slot::EMPTY }; SLOTS] })
+        Box::new(Self {
+            len: 0,
+            kinds: KindCounts::default(),
+            occupied: Occupied::default(),
+            slots: [const { Slot::EMPTY }; SLOTS],
+        })
     }
 
     /// Moves the slots from `at` on into a new page.
@@ -71,6 +78,13 @@ impl Page {
             self.occupied.set(slot, false);
             upper.occupied.set(slot, upper.slots[slot].len() > 0);
             upper.len += upper.slots[slot].len() as u64;
+            upper.slots[slot].for_each_array(|entries| {
+                entries.iter().for_each(|entry| prefetch_record(&entry.record));
+                for entry in entries {
+                    self.kinds.remove(entry.record.kind());
+                    upper.kinds.add(entry.record.kind());
+                }
+            });
         }
         self.len -= upper.len;
         upper
@@ -155,10 +169,26 @@ impl Table {
     pub(crate) fn insert(&mut self, entry_index: EntryIndex, entry: Entry) {
         let (page, slot) = page_and_slot(entry.position.slot());
         let page = self.pages[page].as_mut().expect("the page was made when the place was found");
+        page.kinds.add(entry.record.kind());
         page.slots[slot].insert(entry_index, entry);
         page.occupied.set(slot, true);
         page.len += 1;
         self.len += 1;
+    }
+
+    /// Records that a key at `position` has been given a record of the type `after`, in place of `before`.
+    #[inline]
+    pub(crate) fn change_kind(&mut self, position: Position, before: Kind, after: Kind) {
+        if before != after {
+            let page = self.pages[page_of(position)].as_mut().expect("the page has the key");
+            page.kinds.remove(before);
+            page.kinds.add(after);
+        }
+    }
+
+    /// Whether some key has this type.
+    pub(crate) fn has_kind(&self, kind: Kind) -> bool {
+        self.pages.iter().flatten().any(|page| page.kinds.has(kind))
     }
 
     /// Removes the entry of `key`.
@@ -168,6 +198,7 @@ impl Table {
         let entry_index = page.slots[slot].locate(position, key).ok()?;
         let removed = page.slots[slot].remove(entry_index);
         page.occupied.set(slot, page.slots[slot].len() > 0);
+        page.kinds.remove(removed.record.kind());
         page.len -= 1;
         self.len -= 1;
         if page.len == 0 {
@@ -364,6 +395,10 @@ impl Table {
             }
             base::invariant!("a page knows which slots are empty", next_occupied.is_none());
             base::invariant!("a page knows how many entries it has", counted == page.len);
+            let mut kinds = KindCounts::default();
+            let entries = self.iter_from(Position::of_slot((number * SLOTS) as u16));
+            entries.take(counted as usize).for_each(|entry| kinds.add(entry.record.kind()));
+            base::invariant!("a page knows the types of its entries", kinds == page.kinds);
             base::invariant!("an empty page is freed", counted > 0);
             len += counted;
         }
@@ -373,7 +408,6 @@ impl Table {
 
 /// Moves the collections of these entries to another slab, and returns the memory of the entries.
 fn move_collections(entries: &mut [Entry], from: &mut Collections, to: &mut Collections) -> u64 {
-    entries.iter().for_each(|entry| prefetch_record(&entry.record));
     let mut bytes = 0;
     for Entry { record, position } in entries {
         bytes += record.cost();

@@ -12,9 +12,7 @@ use crate::message::{Body, VoteResponse};
 use crate::quorum::{VoteResult, joint};
 use crate::raft::{Raft, Role};
 use alloc::vec::Vec;
-use base::{
-    ConfigChange, Duration, Entry, Index, Membership, OrdMap, OrdSet, Payload, ReplicaId, Rng, Term, Time,
-};
+use base::{ConfigChange, Duration, Entry, Index, Membership, OrdMap, Payload, ReplicaId, Rng, Term, Time};
 
 /// How much a leader's deadline is postponed while it has no follower and waits for no disk write.
 const IDLE_LEADER_DELAY: Duration = Duration::from_secs(1);
@@ -275,8 +273,7 @@ impl Raft {
     }
 
     fn other_voters(&self) -> Vec<ReplicaId> {
-        let voters = OrdSet::from_iter(self.membership.voters.iter().chain(&self.membership.outgoing));
-        voters.into_iter().copied().filter(|id| *id != self.config.id).collect()
+        self.membership.all_voters().into_iter().filter(|id| *id != self.config.id).collect()
     }
 
     /// Counts a candidate's own vote, once that vote is durable.
@@ -392,10 +389,9 @@ impl Raft {
             VoteResponse::Rejected => Some(false),
             VoteResponse::GrantedIfUnanimous => None,
         });
-        let members = &self.membership;
         let agrees =
             |id: &ReplicaId| votes.get(id).is_some_and(|response| *response != VoteResponse::Rejected);
-        if result == VoteResult::Pending && members.voters.iter().chain(&members.outgoing).all(agrees) {
+        if result == VoteResult::Pending && self.membership.all_voters().iter().all(agrees) {
             base::mark!("raft: all voters settle a doubtful tail");
             VoteResult::Won
         } else {

@@ -23,15 +23,15 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// Parses the command line and the environment. Also returns warnings about environment variables. Exits
-    /// the process on a usage error.
-    pub fn read() -> (Self, Vec<String>) {
+    /// Parses the command line and the environment. Also returns warnings about environment variables. The
+    /// error is a usage error, or the text that `--help` or `--version` asks for.
+    pub fn read() -> Result<(Self, Vec<String>), clap::Error> {
         let command = Self::command();
         let warnings = environment::warnings(&command);
         let mut command = environment::ignore_empty(command);
-        let matches = command.get_matches_mut();
-        let cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
-        (cli, warnings)
+        let matches = command.try_get_matches_from_mut(std::env::args_os())?;
+        let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+        Ok((cli, warnings))
     }
 }
 

@@ -11,9 +11,23 @@ use server::{host, logging};
 
 /// Parses the command line and the environment, and runs the subcommand.
 pub fn run() -> Exit {
-    let (cli, warnings) = Cli::read();
+    let result = match Cli::read() {
+        Ok((cli, warnings)) => run_subcommand(cli, &warnings),
+        Err(usage) if usage.use_stderr() => usage.exit(),
+        Err(help) => {
+            output::print_stdout_by(|| help.print());
+            Ok(Exit::Success)
+        }
+    };
+    result.and_then(|exit| output::finish().map(|()| exit)).unwrap_or_else(|message| {
+        print_error(&message);
+        Exit::Failure
+    })
+}
+
+fn run_subcommand(cli: Cli, warnings: &[String]) -> Result<Exit, String> {
     if !matches!(cli.command, Command::Serve(_) | Command::Demo(_)) {
-        print_warnings(&warnings);
+        print_warnings(warnings);
         crate::buffers::protect_container(|reason| {
             print_error(reason);
             std::process::exit(Exit::Failure as i32)
@@ -24,8 +38,8 @@ pub fn run() -> Exit {
         host::restrict_new_files();
     }
     let success = |()| Exit::Success;
-    let result = match cli.command {
-        Command::Serve(options) => serve(*options, &warnings),
+    match cli.command {
+        Command::Serve(options) => serve(*options, warnings),
         Command::Demo(arguments) => demo::run(&arguments).map(success),
         Command::Status(arguments) => status::run(&arguments),
         Command::Completions { shell } => {
@@ -51,11 +65,7 @@ pub fn run() -> Exit {
             print_version();
             Ok(Exit::Success)
         }
-    };
-    result.and_then(|exit| output::finish().map(|()| exit)).unwrap_or_else(|message| {
-        print_error(&message);
-        Exit::Failure
-    })
+    }
 }
 
 fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {

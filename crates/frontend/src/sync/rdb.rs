@@ -599,6 +599,6 @@ pub(super) fn sync_error(why: &str) -> Vec<u8> {
 }
 
 /// The index of each database that this node can read.
-fn database_numbers(databases: &[Option<DatabaseId>]) -> OrdMap<DatabaseId, u64> {
+pub(super) fn database_numbers(databases: &[Option<DatabaseId>]) -> OrdMap<DatabaseId, u64> {
     databases.iter().zip(0..).filter_map(|(id, number)| Some(((*id)?, number))).collect()
 }

@@ -17,7 +17,7 @@ use base::{DatabaseId, OrdMap, OrdSet, UnixMillis};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::Mode;
-use client::human::{self, grouped};
+use client::human::{self, grouped, plural};
 use keyspace::rdb::Piece;
 use resp::{ErrorKind, Frame};
 use shard::state_machine::revisions::revision_floor;
@@ -344,9 +344,9 @@ impl<'a> Writer<'a> {
             } else {
                 "deleted or evicted meanwhile".into()
             };
-            let (found, sent) = (grouped(found), grouped(sent.total()));
+            let (found, sent) = (grouped(found), plural(sent.total(), "key"));
             return Err(format!(
-                "database {index} has only {found} of the {sent} keys that were restored. The others were {cause}"
+                "database {index} has only {found} of the {sent} sent to it. The rest was {cause}"
             ));
         }
         self.save(destination, cluster)?;

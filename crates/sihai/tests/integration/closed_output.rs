@@ -43,10 +43,12 @@ fn subcommands_finish_their_work_quietly_when_their_output_is_closed() {
 #[test]
 #[cfg(target_os = "linux")]
 fn output_that_is_lost_to_a_full_disk_is_a_failure() {
-    let full = std::fs::File::options().write(true).open("/dev/full").expect("Linux has the device");
-    let RunOutput { code, err, .. } = run_command(sihai(&["version"]).stdout(full));
-    assert_eq!(code, Some(1), "{err}");
-    assert!(err.contains("its output can't be written"), "{err}");
+    for argument in ["version", "--version", "--help"] {
+        let full = std::fs::File::options().write(true).open("/dev/full").expect("Linux has the device");
+        let RunOutput { code, err, .. } = run_command(sihai(&[argument]).stdout(full));
+        assert_eq!(code, Some(1), "{err}");
+        assert!(err.contains("its output can't be written"), "{err}");
+    }
 }
 
 #[test]

@@ -161,8 +161,9 @@ impl Inspector<'_> {
             // A node that asks for the hold offers its old version until the catalog has stored the hold.
             Some(peer) if self.env.is_in_contact(node) => (peer.version() < OLDEST_SERVED_VERSION).then(|| {
                 format!(
-                    "node {node} runs a release before 0.4.0, or is asking for the hold: restart it with this release, \
-                     without --{VERSION_HOLD}"
+                    "node {node} offers only cluster version {}: restart it with this release, and without \
+                     --{VERSION_HOLD}",
+                    peer.version()
                 )
             }),
             _ => Some(format!(

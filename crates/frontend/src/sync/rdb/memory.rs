@@ -19,9 +19,9 @@ impl Exporter<'_> {
         }
         // The reason omits the key's name, because the status shows it to users who may not read the key.
         let reason = format!(
-            "a value has more than {} bytes, which is all that the node's memory cap leaves for one request. \
-             The node's log names its key. Raise the cap, or export from a stopped node. This node \
-             tries again after a minute",
+            "the last attempt met a value of more than {} bytes, which is all that the node's memory cap leaves \
+             for one request. The node's log names its key. Raise the cap, or export from a stopped node. \
+             This node tries again after a minute",
             allowance.work_bytes
         );
         let (client, key) = (export.client(), key.escape_ascii().to_string());

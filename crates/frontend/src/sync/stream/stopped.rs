@@ -5,62 +5,71 @@
 
 use super::follower::Address;
 use crate::sync::needs::Needs;
+use crate::sync::rdb::database_numbers;
 use crate::sync::{Exporter, ReplConf};
-use base::database::Extension;
+use base::database::{Extension, Kind};
 use base::{Duration, Time};
 use env::api::{ClientId, Level};
-use multiraft::replica::Replica;
 
-/// The interval at which a stopped replica gets a new snapshot, since only a snapshot shows whether the
-/// unsupported data is gone. A replica that hasn't asked for this long is no longer reported.
+/// How long snapshots are refused after one of them has met a value that is too large. Only another snapshot
+/// can show that the value is gone.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
+
+/// A stopped replica that hasn't asked for this long has gone, and is no longer reported.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(super) struct Stopped {
     pub(super) reason: String,
-    /// The features that a snapshot or the stream was found to need, at `found_at`.
-    needs: Needs,
-    found_at: Time,
     asked_at: Time,
 }
 
 impl Stopped {
     /// Whether the replica still tries to attach.
     pub(super) fn is_asking(&self, now: Time) -> bool {
-        now.since(self.asked_at) < RETRY_PERIOD
+        now.since(self.asked_at) < SILENCE_MAX
     }
 }
 
 impl Exporter<'_> {
-    /// Fails, with the error reply, if a replica is known to be unable to follow this node.
+    /// Fails, with the error reply, if a replica can't follow the data that this node has now.
     pub(in crate::sync) fn admit_follower(
         &mut self,
         address: &Address,
         replconf: ReplConf,
     ) -> Result<(), String> {
-        let now = self.env.now();
-        let stopped = self.stream.stopped.get(address).filter(|it| now.since(it.found_at) < RETRY_PERIOD);
-        let (mut needs, found_at) =
-            stopped.map_or((Needs::default(), now), |it| (it.needs.clone(), it.found_at));
-        needs.extensions.retain(|extension| *extension != Extension::FieldExpiry);
-        let fields_expire = self.raft.replicas().iter().any(Replica::fields_expire);
-        needs.add(0, fields_expire.then_some(Extension::FieldExpiry));
-        let obstacle = self.held_obstacle().or_else(|| self.missing_shard());
-        obstacle.map_or_else(|| needs.check(replconf, &self.raft.view().attached), Err).map_err(|reason| {
-            // The error must be NOMASTERLINK. After other errors, Redis forgets its replication id.
-            let error = format!("NOMASTERLINK this replica can't follow: {reason}");
-            self.record_stop(address.clone(), Stopped { reason, needs, found_at, asked_at: now });
-            error
-        })
+        let unsupported = || self.current_needs().check(replconf, &self.raft.view().attached).err();
+        let Some(reason) = self.held_obstacle().or_else(|| self.missing_shard()).or_else(unsupported) else {
+            self.stream.stopped.remove(address);
+            return Ok(());
+        };
+        // The error must be NOMASTERLINK. After other errors, Redis forgets its replication id.
+        let error = format!("NOMASTERLINK this replica can't follow: {reason}");
+        self.record_stop(address.clone(), reason);
+        Err(error)
+    }
+
+    /// The features that a snapshot of this node's replicas would need.
+    fn current_needs(&self) -> Needs {
+        let mut needs = Needs::default();
+        let numbers = database_numbers(&self.raft.view().databases);
+        for keyspace in self.raft.replicas().iter().filter_map(|replica| replica.machine().keyspace()) {
+            needs.add(0, keyspace.has_expiring_fields().then_some(Extension::FieldExpiry));
+            for id in keyspace.database_ids() {
+                let Some(number) = numbers.get(&id) else { continue };
+                for kind in [Kind::Json, Kind::Bloom] {
+                    needs.add(*number as usize, kind.extension().filter(|_| keyspace.has_kind(id, kind)));
+                }
+            }
+        }
+        needs
     }
 
     /// Ends the link of a follower that isn't known to support these features. Returns true if it was ended.
     pub(in crate::sync) fn stop_unless_supported(&mut self, client: ClientId, needs: &Needs) -> bool {
         let Some(follower) = self.stream.followers.get(&client) else { return false };
         let Err(reason) = needs.check(follower.replconf, &self.raft.view().attached) else { return false };
-        let (address, now) = (follower.address.clone(), self.env.now());
-        self.disconnect_follower(client, &reason);
-        self.record_stop(address, Stopped { reason, needs: needs.clone(), found_at: now, asked_at: now });
+        self.stop_follower(client, reason);
         true
     }
 
@@ -68,10 +77,14 @@ impl Exporter<'_> {
     /// longer applies. If `client`, whose snapshot has found the reason, is a follower, it is stopped.
     pub(in crate::sync) fn hold_obstacle(&mut self, client: ClientId, reason: &str) {
         self.stream.obstacle = Some((self.env.now(), reason.into()));
+        self.stop_follower(client, reason.into());
+    }
+
+    /// Ends the link of `client` and records the reason, if `client` is a follower.
+    fn stop_follower(&mut self, client: ClientId, reason: String) {
         let Some(address) = self.stream.followers.get(&client).map(|it| it.address.clone()) else { return };
-        let (needs, now) = (Needs::default(), self.env.now());
-        self.disconnect_follower(client, reason);
-        self.record_stop(address, Stopped { reason: reason.into(), needs, found_at: now, asked_at: now });
+        self.disconnect_follower(client, &reason);
+        self.record_stop(address, reason);
     }
 
     /// The reason given to the last [`Exporter::hold_obstacle`], until `RETRY_PERIOD` has passed.
@@ -92,13 +105,10 @@ impl Exporter<'_> {
         ))
     }
 
-    fn record_stop(&mut self, address: Address, stopped: Stopped) {
-        if self.stream.stopped.get(&address).is_none_or(|known| known.reason != stopped.reason) {
-            self.env.log(
-                Level::Warn,
-                format!("replica {address} is stopped, and keeps its data: {}", stopped.reason),
-            );
+    fn record_stop(&mut self, address: Address, reason: String) {
+        if self.stream.stopped.get(&address).is_none_or(|known| known.reason != reason) {
+            self.env.log(Level::Warn, format!("replica {address} is stopped, and keeps its data: {reason}"));
         }
-        self.stream.stopped.insert(address, stopped);
+        self.stream.stopped.insert(address, Stopped { reason, asked_at: self.env.now() });
     }
 }

@@ -63,11 +63,13 @@ fn a_consumer_group_that_does_not_fit_under_the_cap_stops_a_replica() {
     for _ in 0..2 {
         let replica = sync(&mut world, 1);
         assert!(world.take(replica).contains("memory cap leaves for one request"));
-        assert!(world.call(client, "INFO replication").contains("port=6380,reason=a value has more than"));
+        assert!(
+            world.call(client, "INFO replication").contains("port=6380,reason=the last attempt met a value")
+        );
     }
     let export = world.connect(1);
     world.call(export, "REPLCONF rdb-only 1 capa eof");
-    assert!(world.call(export, "SYNC").starts_with("-ERR the data can't be given: a value has more than"));
+    assert!(world.call(export, "SYNC").starts_with("-ERR the data can't be given: the last attempt met"));
     world.call(client, "XGROUP DESTROY stream group");
     world.run_for(Duration::from_secs(60));
     let replica = sync(&mut world, 1);

@@ -235,18 +235,48 @@ fn a_server_gets_neither_the_command_nor_the_whole_snapshot_of_a_feature_that_is
         assert_eq!(world.take(first), "");
         assert!(info_field(&mut world, client, "stopped_slave0").ends_with(remedy));
 
-        world.run_for(Duration::from_secs(70));
+        world.run_for(Duration::from_secs(4));
         assert!(!world.call(client, "INFO").contains("stopped"), "a replica that has gone isn't reported");
         let second = send_psync(&mut world, REDIS_8);
-        world.until_closed(second);
-        assert!(take_snapshot(&mut world, second).is_none());
-        let third = send_psync(&mut world, REDIS_8);
         world.run_until_idle();
-        assert!(world.take(third).trim_end().ends_with(remedy));
+        assert!(world.take(second).trim_end().ends_with(remedy));
 
         assert_eq!(world.call(client, remedy), "+OK\r\n");
         attach(&mut world, REDIS_8);
     }
+}
+
+#[test]
+fn a_stopped_server_attaches_as_soon_as_the_unsupported_data_is_gone() {
+    for (write, removal) in [
+        ("JSON.SET k $ 1", "SET k text"),
+        ("BF.ADD k item", "DEL k"),
+        ("COPY source k DB 16", "DATABASE DROP more FORCE"),
+    ] {
+        let mut world = World::single();
+        let client = world.connect(1);
+        assert_eq!(world.call(client, "DATABASE CREATE more MODE consistent"), ":16\r\n");
+        world.call(client, "SET source 1");
+        let first = attach(&mut world, REDIS_8).link;
+        world.call(client, write);
+        world.until_closed(first);
+        assert!(world.call(client, "INFO").contains("stopped"));
+
+        assert!(!world.call(client, removal).starts_with('-'));
+        attach(&mut world, REDIS_8);
+        assert!(!world.call(client, "INFO").contains("stopped"));
+    }
+}
+
+#[test]
+fn a_feature_that_appears_before_the_snapshot_is_sent_stops_the_server() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    let link = send_psync(&mut world, REDIS_8);
+    world.call(client, "JSON.SET k $ 1");
+    world.until_closed(link);
+    assert!(!world.take(link).contains("JSON.SET"));
+    assert!(info_field(&mut world, client, "stopped_slave0").ends_with("features json"));
 }
 
 /// A replica treats an expired field as present, and would add to it.

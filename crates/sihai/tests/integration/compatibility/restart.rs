@@ -51,7 +51,7 @@ fn check_upgrade(release: Release) {
 
     // The old nodes serve their clients beside an upgraded one, which can still be rolled back.
     restart(&mut nodes, 0, &new);
-    wait_for_obstacle(&nodes[0], "node 2 runs a release before 0.4.0");
+    wait_for_obstacle(&nodes[0], "node 2 offers only cluster version");
     assert_eq!(error_code(&call(&mut nodes[0].client(), "GET {a}key")).as_deref(), Some("LOADING"));
     assert!(!new.run(&["node", "list", &addr(&nodes[0])]).out.contains("Sentinel clients are sent"));
     write(&nodes[1], "mixed");

@@ -1,4 +1,4 @@
-//! Lends each component the parts of the [`Frontend`] that the component needs.
+//! Lends each handle the parts of the [`Frontend`] that the handle needs.
 
 use super::{Frontend, FrontendState};
 use crate::blocking::Blocking;
@@ -33,7 +33,7 @@ impl Frontend<'_> {
         Invalidator { tracking, subscriptions, connections, env, raft }
     }
 
-    /// The component for blocking commands, such as BLPOP.
+    /// The handle for blocking commands, such as BLPOP.
     #[inline]
     pub fn blocking(&mut self) -> Blocking<'_> {
         let Self { state, connections, env, raft, coordinator, .. } = self;
@@ -48,7 +48,7 @@ impl Frontend<'_> {
         CatalogChanger { catalog_changes, slow_log, connections, env, raft }
     }
 
-    /// The component for clients that wait for this node's catalog to catch up.
+    /// The handle for clients that wait for this node's catalog to catch up.
     #[inline]
     pub fn barrier(&mut self) -> CatalogBarrier<'_> {
         let Self { state, connections, env, raft, coordinator, .. } = self;
@@ -63,7 +63,7 @@ impl Frontend<'_> {
         Placer { placement_changes, catalog_changes, slow_log, connections, env, raft }
     }
 
-    /// The component for SWAPDB.
+    /// The handle for SWAPDB.
     #[inline]
     pub fn swapper(&mut self) -> Swapper<'_> {
         let Self { state, connections, env, raft, .. } = self;
@@ -71,7 +71,7 @@ impl Frontend<'_> {
         Swapper { swaps, swap_hold, catalog_changes, slow_log, operation_ids, connections, env, raft }
     }
 
-    /// The component for commands that are held back during a shard split.
+    /// The handle for commands that are held back during a shard split.
     #[inline]
     pub fn split_holder(&mut self) -> SplitHolder<'_> {
         let Self { state, connections, env, raft, .. } = self;
@@ -86,7 +86,7 @@ impl Frontend<'_> {
         Flusher { flushes, catalog_changes, slow_log, connections, env, raft }
     }
 
-    /// The component for commands over all shards, such as KEYS.
+    /// The handle for commands over all shards, such as KEYS.
     #[inline]
     pub fn scatterer(&mut self) -> Scatterer<'_> {
         let Self { state, connections, env, raft, coordinator, .. } = self;
@@ -105,7 +105,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// The component for MIGRATE.
+    /// The handle for MIGRATE.
     #[inline]
     pub fn migrator(&mut self) -> Migrator<'_> {
         let Self { state, connections, env, raft, .. } = self;
@@ -130,7 +130,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// The component for the loading of scripts and function libraries.
+    /// The handle for the loading of scripts and function libraries.
     #[inline]
     pub fn loader(&mut self) -> ScriptLoader<'_> {
         let Self { state, connections, env, raft, coordinator, .. } = self;
@@ -138,7 +138,7 @@ impl Frontend<'_> {
         ScriptLoader { script_loads, catalog_changes, slow_log, connections, env, raft, coordinator }
     }
 
-    /// The component for WAIT and WAITAOF.
+    /// The handle for WAIT and WAITAOF.
     #[inline]
     pub fn wait_commands(&mut self) -> WaitCommands<'_> {
         let Self { state, connections, env, raft, available, .. } = self;
@@ -173,7 +173,7 @@ impl Frontend<'_> {
         Monitoring { monitors, connections, env, raft, coordinator }
     }
 
-    /// The component for the slow log, DEBUG and the other diagnostic commands.
+    /// The handle for the slow log, DEBUG and the other diagnostic commands.
     #[inline]
     pub fn diagnostics(&mut self) -> Diagnostics<'_> {
         let Self { state, connections, env, raft, .. } = self;

@@ -52,6 +52,10 @@ pub(crate) struct Index {
     stems: Texts,
     /// The index of each field, in the order of the schema's fields.
     fields: Vec<FieldIndex>,
+    /// The memory of `fields`. The node asks for it in every round, and a schema may have a thousand fields.
+    field_bytes: u64,
+    /// The positions of the VECTOR fields in `fields`.
+    vector_fields: Arc<[usize]>,
     /// The total number of words in all documents.
     length: u64,
     document_bytes: u64,
@@ -67,6 +71,25 @@ pub(crate) enum FieldIndex {
     Vectors(Box<Vectors>),
 }
 
+impl FieldIndex {
+    fn memory_bytes(&self) -> u64 {
+        match self {
+            FieldIndex::None => 0,
+            FieldIndex::Tags(tags) => tags.memory_bytes(),
+            FieldIndex::Numbers(numbers) => numbers.memory_bytes(),
+            FieldIndex::Vectors(vectors) => vectors.memory_bytes(),
+        }
+    }
+
+    /// Changes this field's index, and keeps `total_bytes`, the memory of all fields, up to date.
+    fn change<R>(&mut self, total_bytes: &mut u64, change: impl FnOnce(&mut Self) -> R) -> R {
+        let before = self.memory_bytes();
+        let result = change(self);
+        *total_bytes = *total_bytes - before + self.memory_bytes();
+        result
+    }
+}
+
 impl Index {
     pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2]) -> Self {
         let hasher = SipHasher13::new_with_keys(first, second);
@@ -77,8 +100,12 @@ impl Index {
             FieldKind::Numeric | FieldKind::Geo => FieldIndex::Numbers(Numbers::default()),
             FieldKind::Vector(options) => FieldIndex::Vectors(Box::new(Vectors::new(options))),
         });
+        let fields: Vec<_> = fields.collect();
+        let is_vector = |field: &usize| matches!(fields[*field], FieldIndex::Vectors(_));
         Self {
-            fields: fields.collect(),
+            field_bytes: fields.iter().map(FieldIndex::memory_bytes).sum(),
+            vector_fields: (0..fields.len()).filter(is_vector).collect(),
+            fields,
             schema,
             hasher,
             documents: Slab::default(),
@@ -158,7 +185,7 @@ impl Index {
     }
 
     pub(crate) fn all_vectors(&self) -> impl Iterator<Item = &Vectors> {
-        (0..self.fields.len()).filter_map(|field| self.vectors(field))
+        self.vector_fields.iter().filter_map(|field| self.vectors(*field))
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
@@ -182,20 +209,16 @@ impl Index {
     }
 
     fn entry_bytes(&self) -> u64 {
-        let of_field = |field: &FieldIndex| match field {
-            FieldIndex::None => 0,
-            FieldIndex::Tags(tags) => tags.memory_bytes(),
-            FieldIndex::Numbers(numbers) => numbers.memory_bytes(),
-            FieldIndex::Vectors(vectors) => vectors.memory_bytes(),
-        };
-        self.words.memory_bytes() + self.stems.memory_bytes() + self.fields.iter().map(of_field).sum::<u64>()
+        self.words.memory_bytes() + self.stems.memory_bytes() + self.field_bytes
     }
 
     /// Takes one step in the construction of an HNSW graph, and returns its cost; `None` if all graphs are
     /// complete.
     pub(crate) fn build_graph(&mut self) -> Option<usize> {
-        self.fields.iter_mut().find_map(|field| match field {
-            FieldIndex::Vectors(vectors) if vectors.has_work() => Some(vectors.work()),
+        let field =
+            self.vector_fields.iter().find(|field| self.vectors(**field).is_some_and(Vectors::has_work))?;
+        self.fields[*field].change(&mut self.field_bytes, |index| match index {
+            FieldIndex::Vectors(vectors) => Some(vectors.work()),
             _ => None,
         })
     }

@@ -69,7 +69,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
         destinations.retain(|destination| destination.index.is_none_or(|index| !spared.contains(&index)));
         let mut writer = Writer::new(&restore, &archive, source, &contents);
         writer.check_types(&destinations, &cluster)?;
-        if !arguments.overcommit && cluster.has_live_keys(&contents) {
+        if !arguments.overcommit && (arguments.dry_run || cluster.has_live_keys(&contents)) {
             writer.check_fit(&catalog, &destinations, &contents, &mut cluster)?;
         }
         if !arguments.dry_run {

@@ -287,6 +287,10 @@ impl Exporter<'_> {
             }
             let Some(follower) = self.stream.followers.get_mut(&client) else { continue };
             if let Err(why) = follower.buffer(output, applied, room_bytes) {
+                if !matches!(follower.state, State::Online) {
+                    let address = follower.address.clone();
+                    self.record_failed_sync(address, &why);
+                }
                 self.drop_follower(client, &why);
             } else if matches!(follower.state, State::Online)
                 && let Some(connection) = self.connections.find_open(client)
@@ -346,7 +350,7 @@ impl Exporter<'_> {
     /// Periodic work: pings, and forgetting the replicas that have gone.
     pub(crate) fn tick_followers(&mut self) {
         let now = self.env.now();
-        self.stream.stopped.retain(|_, stopped| stopped.is_asking(now));
+        self.forget_silent_replicas();
         if self.stream.base_offset.is_none() {
             return;
         }

@@ -42,7 +42,7 @@ impl Index {
         let mut has_text = false;
         for FieldChange { field, old, new } in changes {
             let definition = &self.schema.fields[*field];
-            match &mut self.fields[*field] {
+            self.fields[*field].change(&mut self.field_bytes, |index| match index {
                 FieldIndex::None => has_text = true,
                 FieldIndex::Tags(tags) => {
                     old.tags(definition, |tag| _ = tags.remove(tag, id));
@@ -57,7 +57,7 @@ impl Index {
                 FieldIndex::Vectors(vectors) => {
                     vectors.set(id, if let Values::Vector(vector) = new { Some(vector) } else { None });
                 }
-            }
+            });
         }
         has_text.then(|| self.change_words(id, changes))
     }

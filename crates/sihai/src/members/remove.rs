@@ -10,11 +10,15 @@ use client::connection::Credentials;
 use client::human::printable;
 use client::{errln, outln};
 use status::json::{Group, Node, Report};
+use std::time::{Duration, Instant};
 
-/// Whether the leaving node could have a group's only copy. With all other replicas up, a group lacks a
-/// leader only during a transfer.
-fn may_be_last(before: &Report, now: &Report) -> bool {
-    before.copies_voting < 3 || before.nodes.iter().chain(&now.nodes).any(|it| !it.me && !it.linked)
+/// An election or a transfer leaves a group without a known leader for less than this time.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Whether the other nodes may lack a majority of some group without the `leaving` nodes.
+fn may_be_needed(leaving: &[&Node], before: &Report, now: &Report) -> bool {
+    let is_down = |node: &Node| !node.me && !node.linked && leaving.iter().all(|it| it.id != node.id);
+    before.copies_voting < 3 || before.nodes.iter().chain(&now.nodes).any(is_down)
 }
 
 pub(super) fn run(
@@ -59,6 +63,7 @@ pub(super) fn run(
 
     let mut observers = vec![named];
     observers.extend(staying.into_iter().filter(|node| !node.me).map(endpoint));
+    let mut leaderless_since = None;
     wait.follow(|| {
         let own_report = own.as_ref().and_then(handed_over);
         has_handed_over = own_report.flatten().or(has_handed_over);
@@ -72,7 +77,10 @@ pub(super) fn run(
             may_need_removed_node(&report, group)
                 && (group.leader.is_some() || !unrelated.contains(&group.group))
         };
-        let advice = match may_be_last(&before, &report) && report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
+        let is_leaderless = report.groups.iter().any(|group| group.leader.is_none() && is_moving(group));
+        leaderless_since = is_leaderless.then(|| leaderless_since.unwrap_or_else(Instant::now));
+        let is_stuck = |since: Instant| since.elapsed() > ELECTION_TIME_MAX || may_be_needed(&leaving, &before, &report);
+        let advice = match leaderless_since.is_some_and(is_stuck) {
             true => {
                 format!(". Node {id} may have the only copy: keep its directory, and start it unless it has exited by itself")
             }

@@ -184,7 +184,10 @@ impl Inspector<'_> {
     pub(super) fn hold_note(&self, meta: &Catalog) -> Option<String> {
         let version = meta.version();
         (is_held(meta) && version < self.env.config().cluster_version_max && !self.env.awaits_upgrade()).then(|| {
-            format!("the cluster version is held at {version}: CONFIG SET {VERSION_HOLD} no completes the upgrade")
+            format!(
+                "the cluster version is held at {version}, so the upgrade can be rolled back. Once all nodes run \
+                 this release, CONFIG SET {VERSION_HOLD} no completes the upgrade for good"
+            )
         })
     }
 

@@ -1,7 +1,7 @@
 //! *Stopped* Redis replicas, which this node refuses to serve for one of three reasons: the data has a
 //! feature that the replica isn't known to support, this node lacks a shard, or a value is too large for this
 //! node's memory cap. A stopped replica keeps its data and asks again every second. The node's status names
-//! the reason.
+//! the reason. The status reports a replica in the same way if its last snapshot was in vain.
 
 use super::follower::Address;
 use crate::sync::needs::Needs;
@@ -21,14 +21,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct Stopped {
     pub(super) reason: String,
+    /// Whether the reason is a failed resynchronization, which stays true while the next one runs.
+    has_failed: bool,
     asked_at: Time,
-}
-
-impl Stopped {
-    /// Whether the replica still tries to attach.
-    pub(super) fn is_asking(&self, now: Time) -> bool {
-        now.since(self.asked_at) < SILENCE_MAX
-    }
 }
 
 impl Exporter<'_> {
@@ -40,7 +35,7 @@ impl Exporter<'_> {
     ) -> Result<(), String> {
         let unsupported = || self.current_needs().check(replconf, &self.raft.view().attached).err();
         let Some(reason) = self.held_obstacle().or_else(|| self.missing_shard()).or_else(unsupported) else {
-            self.stream.stopped.remove(address);
+            self.stream.stopped.retain(|other, stopped| other != address || stopped.has_failed);
             return Ok(());
         };
         // The error must be NOMASTERLINK. After other errors, Redis forgets its replication id.
@@ -105,10 +100,27 @@ impl Exporter<'_> {
         ))
     }
 
+    /// Reports a replica until it is online, because it was dropped before it had loaded its snapshot.
+    pub(super) fn record_failed_sync(&mut self, address: Address, why: &str) {
+        let reason = format!("its last resynchronization has failed: {why}");
+        self.stream.stopped.insert(address, Stopped { reason, has_failed: true, asked_at: self.env.now() });
+    }
+
+    /// Stops reporting the replicas that no longer try to attach.
+    pub(super) fn forget_silent_replicas(&mut self) {
+        let (now, followers) = (self.env.now(), &self.stream.followers);
+        self.stream.stopped.retain(|address, stopped| {
+            if followers.values().any(|follower| follower.address == *address) {
+                stopped.asked_at = now;
+            }
+            now.since(stopped.asked_at) < SILENCE_MAX
+        });
+    }
+
     fn record_stop(&mut self, address: Address, reason: String) {
         if self.stream.stopped.get(&address).is_none_or(|known| known.reason != reason) {
             self.env.log(Level::Warn, format!("replica {address} is stopped, and keeps its data: {reason}"));
         }
-        self.stream.stopped.insert(address, Stopped { reason, asked_at: self.env.now() });
+        self.stream.stopped.insert(address, Stopped { reason, has_failed: false, asked_at: self.env.now() });
     }
 }

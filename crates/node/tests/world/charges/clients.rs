@@ -136,6 +136,17 @@ fn uploads_that_do_not_fit_together_are_refused_and_their_connections_go_on() {
 }
 
 #[test]
+fn a_higher_maxmemory_never_lowers_the_limit_for_data() {
+    let mut world = capped();
+    let client = world.connect(1);
+    let limits = [0, CAP_BYTES - 1, CAP_BYTES, 10 * CAP_BYTES].map(|maxmemory| {
+        world.call(client, &format!("CONFIG SET maxmemory {maxmemory}"));
+        world.status(1).memory_shares[0].limit_bytes
+    });
+    assert!(limits[0] < limits[1] && limits.is_sorted(), "{limits:?}");
+}
+
+#[test]
 fn a_maxmemory_close_to_the_cap_raises_the_limit_only_into_what_the_other_shares_leave() {
     let mut world = capped();
     let client = world.connect(1);

@@ -36,6 +36,29 @@ fn a_stalled_replica_is_disconnected_before_its_output_exceeds_the_cap() {
 }
 
 #[test]
+fn a_replica_whose_snapshot_is_outrun_by_writes_is_reported_until_it_is_online() {
+    let mut world = capped();
+    let client = world.connect(1);
+    let begin_sync = |world: &mut World| {
+        let replica = world.connect(1);
+        world.call(replica, "REPLCONF listening-port 6380 capa eof");
+        world.send(replica, &request(&["PSYNC", "?", "-1"]));
+        world.run_for(Duration::from_secs(1));
+        replica
+    };
+    let first = begin_sync(&mut world);
+    (0..60).for_each(|_| _ = world.call_args(client, &["SET", "key", &"v".repeat(50_000)]));
+    assert!(world.client(first).closed);
+
+    let second = begin_sync(&mut world);
+    world.run_for(Duration::from_secs(5));
+    assert!(world.call(client, "INFO sihai").contains("out of date: its last resynchronization has failed"));
+    world.send(second, &request(&["REPLCONF", "ACK", "0"]));
+    world.run_until_idle();
+    assert!(!world.call(client, "INFO").contains("stopped"));
+}
+
+#[test]
 fn a_value_that_is_larger_than_the_allowance_of_a_request_is_exported() {
     let mut world = capped();
     let client = world.connect(1);

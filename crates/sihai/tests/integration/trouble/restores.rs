@@ -68,6 +68,7 @@ fn a_restore_fails_if_its_keys_are_evicted() {
     expect(0, &format!("backup create {url} {}", addr(&source)));
     ask(&mut target.client(), "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru");
     let restore = format!("restore {url} {}", addr(&target));
+    assert_says(&expect(1, &format!("{restore} --dry-run")), "keys don't fit");
     assert_says(&expect(1, &restore), "doesn't fit into maxmemory");
     assert_says(&expect(3, &format!("status --check {}", addr(&target))), "was interrupted");
     ask(&mut target.client(), "CONFIG SET maxmemory 0");

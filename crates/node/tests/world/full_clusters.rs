@@ -164,8 +164,8 @@ fn a_databases_own_limit_holds_on_every_node() {
 fn a_cache_evicts_for_a_smaller_node() {
     let mut cluster = Cluster::new(4, 4, "maxmemory-policy allkeys-lru auto-balance no");
     cluster.expect_ok("CONFIG SET maxmemory 100mb");
-    // An eighth of a small cap is for data.
-    cluster.world.member(4).config.memory_cap_bytes = Some(8 * LIMIT);
+    // With a high `maxmemory`, 15 % of a small cap is for data.
+    cluster.world.member(4).config.memory_cap_bytes = Some(LIMIT * 100 / 15);
     cluster.world.kill(4);
     cluster.world.restart(4);
     cluster.clients.pop();

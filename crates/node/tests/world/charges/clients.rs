@@ -112,7 +112,7 @@ fn a_cache_gives_up_at_most_half_of_its_keys_for_memory_that_stays_resident() {
     assert_eq!(keys_after(CAP_BYTES / 100 * 92, 5), 180);
     assert_eq!(keys_after(CAP_BYTES, 1), 180, "a request's memory lasts less long");
     let keys = keys_after(CAP_BYTES, 10);
-    assert!((85..100).contains(&keys), "{keys}");
+    assert!((102..120).contains(&keys), "{keys}");
     let data = world.status(1).memory_shares[0];
     assert!(data.limit_bytes < data.used_bytes / 4 * 5, "the status shows the lowered limit: {data:?}");
 }

@@ -3,6 +3,7 @@
 checks     failures, waiting, and the selection of a script's checks
 ports      free ports on loopback
 processes  child processes and temporary directories
+clocks     the precise processor time of a process
 cgroups    memory caps
 network    hosts in network namespaces
 links      delay, bandwidth and loss between those hosts

@@ -18,7 +18,8 @@ PAGE = ROOT / "docs/performance.md"
 SECTIONS = ("run", "one node", "three nodes", "latency", "etcd", "memory", "failover")
 # The parts that fill the rest of the page, after those sections.
 PAGE_PARTS = (
-    "zones", "reads", "leases", "idle", "cold", "threads", "search-writes", "search-builds", "search-scale", "search-vectors"
+    "zones", "reads", "leases", "idle", "cold", "threads", "costs",
+    "search-writes", "search-builds", "search-scale", "search-vectors",
 )
 # The loads that the READMEs repeat. GET without pipelines is left out, because the client limits it on every server.
 HEADLINES = ("SET", "SET, pipelines of 16", "GET, pipelines of 16", "script", BULLMQ)

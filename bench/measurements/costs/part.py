@@ -23,7 +23,7 @@ from .templates import Source, command_names
 from .turns import time_case
 
 # There are thousands of rows, so a turn takes only this share of `--seconds`.
-TURN_SHARE = 1 / 400
+TURN_SHARE, TURN_SECONDS_MIN = 1 / 400, 0.01
 TABLES, NODES = ["time", "memory"], [1, 3]
 
 
@@ -46,7 +46,9 @@ def of_costs(binary: Path, folder: Path, options: Namespace, *peers: Peer) -> li
     out = destination(options)
     is_published = options.report or (out is not None and out.resolve() == PAGE)
     is_whole = (options.cases, options.forms, options.nodes, options.tables) == ([], [*forms.OPERATIONS], NODES, TABLES)
-    require(is_whole or not is_published, "the page takes all of 'costs': leave out --cases, --forms, --nodes and --tables")
+    require(
+        is_whole or not is_published, "the page takes all of 'costs': leave out --cases, --forms, --nodes and --tables"
+    )
     run = _Run(binary, folder, options, peers)
     times, sizes = [], []
     with ExitStack() as stack:
@@ -121,9 +123,7 @@ class _Run:
                 sources = [Source(data_set, self._options.seed, self._options.quick) for data_set in data_sets]
                 yield _announced(Result(name, memory.bytes_per_element(sources, products, self._folder)))
 
-    def _on_data_set(
-        self, data_set: DataSet, nodes: int, rows: dict[str, "partial[Turns]"]
-    ) -> Iterator[Result]:
+    def _on_data_set(self, data_set: DataSet, nodes: int, rows: dict[str, "partial[Turns]"]) -> Iterator[Result]:
         """The rows share servers. A failure may have spoiled the data, so the next row gets new servers."""
         waiting = [name for name in rows if is_selected(name, self._options.cases)]
         while waiting:
@@ -151,7 +151,8 @@ class _Run:
     def _case(self, case: Case, form: str, source: Source, sides: Sequence[Deployment]) -> Turns:
         able = self._able(case.before, case.request, case.after)
         sides = [side for side in sides if side.product in able]
-        return time_case(case, form, source, sides, self._options.pairs, self._options.seconds * TURN_SHARE)
+        turn_s = max(TURN_SECONDS_MIN, self._options.seconds * TURN_SHARE)
+        return time_case(case, form, source, sides, self._options.pairs, turn_s)
 
     def _scenario(self, scenario: Scenario, source: Source, sides: Sequence[Deployment]) -> Turns:
         sides = [side for side in sides if scenario.has_peers or side.product.is_sihai]
@@ -165,7 +166,9 @@ class _Run:
 
     def _has_form(self, case: Case, form: str) -> bool:
         if form == forms.SCRIPT:
-            flags = (table.get(name, []) for table in self._command_flags.values() for name in command_names(case.request))
+            flags = (
+                table.get(name, []) for table in self._command_flags.values() for name in command_names(case.request)
+            )
             return case.nests and not any("noscript" in own for own in flags)
         return case.nests or form != forms.MULTI
 

@@ -19,7 +19,7 @@ WARM_UP_GROWTH = 16
 
 
 def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment], rounds: int, turn_s: float) -> Turns:
-    """The microseconds per operation in each turn. A turn takes about `turn_s` of the slowest side and the client."""
+    """The microseconds per operation in each turn. A turn takes about `turn_s` of the cheapest side and the client."""
     source.constants.update(zip(("sha", "sha2"), map(forms.digest, case.scripts), strict=False))
     if "<dump>" in case.request:
         source.constants["dump"] = sides[0].entry.call("DUMP", Rows(source, 1).variable("key")[0])
@@ -40,15 +40,19 @@ def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment]
 
 
 def _warm_up(case: Case, form: str, source: Source, sides: Sequence[Deployment], turn_s: float) -> int:
-    """Runs growing rounds, and returns the number of operations for a turn."""
+    """Runs growing rounds, and returns the number of operations for a turn.
+
+    A short round shows mostly the cost of waking the servers, so rounds grow until they fill a good part of a turn.
+    The cheapest side decides, because a snapshot may fall into another side's round.
+    """
     batch, most = forms.OPERATIONS[form], source.data_set.operations_max
     # A pipeline of very slow operations may be shorter than the others.
     count = least = 2 if form == forms.PIPELINED else batch
     while True:
-        slowest_s = max(map(sum, _round(case, form, Rows(source, count), sides).values()))
-        fitting = min(most, int(count * turn_s / slowest_s))
-        if fitting <= count * WARM_UP_GROWTH:
-            return max(least, fitting - fitting % batch if fitting >= batch else fitting - fitting % least)
+        seconds = min(map(sum, _round(case, form, Rows(source, count), sides).values()))
+        if seconds > turn_s / 5 or count * WARM_UP_GROWTH > most:
+            fitting = min(most, int(count * turn_s / seconds))
+            return max(least, fitting - fitting % (batch if fitting >= batch else least))
         count *= WARM_UP_GROWTH
 
 

@@ -19,7 +19,7 @@ def tenfold(words: str) -> str:
 
 
 SET, DELETE = "SET <key> <value>", "DEL <fresh>"
-SHORT_STRINGS = DataSet("short strings", SET, 1_000_000, value_bytes=(16, 64))
+SHORT_STRINGS = DataSet("short strings", SET, 250_000, value_bytes=(16, 64))
 LONG_STRINGS = DataSet("strings of 4 kB", SET, 2000, value_bytes=(3000, 5000), operations_max=1600)
 HASHES = collections("hashes", "HSET <key> | <member> <value>", "HLEN")
 LISTS = collections("lists", "RPUSH <key> | <member>", "LLEN")

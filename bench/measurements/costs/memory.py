@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -31,8 +32,8 @@ TYPES = [
     DataSet("a field of a large hash", FIELDS, 6, LARGE, (8, 16)),
     DataSet("a field with a TTL", "HSETEX <key> EX <number> FIELDS 1 <member> <value>", 3, LARGE),
     DataSet("an element of a small list", ELEMENTS, 60_000, SMALL, (6, 14)),
-    DataSet("an element of a large list", ELEMENTS, 20, LARGE, (6, 14)),
-    DataSet("an integer in a set of 400", "SADD <key> | <index>", 10_000, (380, 420)),
+    DataSet("an element of a large list", ELEMENTS, 15, LARGE, (6, 14)),
+    DataSet("an integer in a set of 400", "SADD <key> | <index>", 5000, (380, 420)),
     DataSet("a member of a small set", MEMBERS, 40_000, SMALL),
     LARGE_SETS,
     DataSet("a member of a small sorted set", SCORES, 40_000, SMALL),
@@ -68,10 +69,10 @@ def bytes_per_element(sources: Sequence[Source], products: Sequence[Product], fo
     with ExitStack() as stack:
         sides = [Deployment(stack, folder, product, 1, sources[0].data_set) for product in products]
         empty = [side.entry.process.resident_bytes() for side in sides]
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(lambda side: side.loader.pour(commands), sides))
         for side in sides:
-            side.loader.pour(commands)
             expect(f"the keys of {side.product.name}", side.entry.call("DBSIZE"), sum(it.keys for it in sources))
-        for side in sides:
             side.settle()
         time.sleep(REST_SECONDS)
         elements = sum(source.keys * source.elements for source in sources)

@@ -15,11 +15,11 @@ from .templates import Rows, Source
 
 # The keys whose lengths are compared before and after a case.
 SAMPLED_KEYS = 4
-WARM_UP_GROWTH = 16
+TRIAL_GROWTH = 16
 
 
 def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment], rounds: int, turn_s: float) -> Turns:
-    """The microseconds per operation in each turn. A turn takes about `turn_s` of the cheapest side and the client."""
+    """The microseconds per operation in each turn. A turn takes about `turn_s` of the last side and the client."""
     source.constants.update(zip(("sha", "sha2"), map(forms.digest, case.scripts), strict=False))
     if "<dump>" in case.request:
         source.constants["dump"] = sides[0].entry.call("DUMP", Rows(source, 1).variable("key")[0])
@@ -27,7 +27,7 @@ def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment]
         for side in sides:
             side.entry.call("SCRIPT", "LOAD", script)
     sizes = [_sizes(side, source) for side in sides]
-    count = _warm_up(case, form, source, sides, turn_s)
+    count = _turn_length(case, form, source, sides[-1], turn_s)
     turns: Turns = {side.product.name: [] for side in sides}
     for number in range(rounds):
         # Another side begins each round, so that none always finds the caches as the same neighbour left them.
@@ -39,21 +39,26 @@ def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment]
     return turns
 
 
-def _warm_up(case: Case, form: str, source: Source, sides: Sequence[Deployment], turn_s: float) -> int:
-    """Runs growing rounds, and returns the number of operations for a turn.
+def _turn_length(case: Case, form: str, source: Source, side: Deployment, turn_s: float) -> int:
+    """The number of operations that take `turn_s` on one side.
 
-    A short round shows mostly the cost of waking the servers, so rounds grow until they fill a good part of a turn.
-    The cheapest side decides, because a snapshot may fall into another side's round.
+    A short trial shows mostly the cost of waking the servers, so trials grow until they fill a good part of a turn.
+    A trial that seems long enough is repeated, because a log rewrite may have fallen into it.
     """
+
+    def trial_seconds() -> float:
+        return sum(_round(case, form, Rows(source, count), [side])[side.product.name])
+
     batch, most = forms.OPERATIONS[form], source.data_set.operations_max
     # A pipeline of very slow operations may be shorter than the others.
     count = least = 2 if form == forms.PIPELINED else batch
     while True:
-        seconds = min(map(sum, _round(case, form, Rows(source, count), sides).values()))
-        if seconds > turn_s / 5 or count * WARM_UP_GROWTH > most:
+        if (seconds := trial_seconds()) > turn_s / 5:
+            seconds = min(seconds, trial_seconds())
+        if seconds > turn_s / 5 or count * TRIAL_GROWTH > most:
             fitting = min(most, int(count * turn_s / seconds))
             return max(least, fitting - fitting % (batch if fitting >= batch else least))
-        count *= WARM_UP_GROWTH
+        count *= TRIAL_GROWTH
 
 
 def _round(case: Case, form: str, rows: Rows, sides: Sequence[Deployment]) -> dict[str, tuple[float, float]]:

@@ -47,9 +47,10 @@ COUNTER_CASES = [
     *reads("INCREX <key>", "INCRBYFLOAT <key> 1.25"),
 ]
 KEY_CASES = [
-    *reads("EXISTS <key>", "TYPE <key>", "TOUCH <key>", "RANDOMKEY", "OBJECT ENCODING <key>", "SCAN 0 COUNT 100"),
+    *reads("EXISTS <key>", "TYPE <key>", "TOUCH <key>", "OBJECT ENCODING <key>", "SCAN 0 COUNT 100"),
     *reads("TTL <key>", "PTTL <key>", "EXPIRETIME <key>", "PEXPIRETIME <key>", "EXPIRE <key> <number>"),
     *reads("PEXPIRE <key> <number>000", "EXPIREAT <key> <future>", "PEXPIREAT <key> <future>000"),
+    Case("RANDOMKEY", nests=False),
     Case("KEYS key:*00", name="KEYS that match 1 %"),
     Case("PERSIST <fresh>", before="SET <fresh> <value> EX <number>", after=DELETE),
     Case("RENAME <fresh> <fresh2>", before="SET <fresh> <value>", after="DEL <fresh2>"),

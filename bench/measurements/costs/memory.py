@@ -40,7 +40,8 @@ TYPES = [
     DataSet("a member of a large sorted set", SCORES, 4, LARGE),
     DataSet("a stream entry of three fields", f"XADD <key> <serial>-1 {ENTRY}", 4, LARGE, (6, 14)),
     DataSet("a member of a sparse HyperLogLog", "PFADD <key> | <fresh>", 10_000, (80, 120)),
-    DataSet("a bitmap of 100 kB", "SETBIT <key> 800000 1", 500),
+    # Pages of zeros that were never written aren't resident, so the bitmaps have contents.
+    DataSet("a bitmap of 100 kB", f"{SET} ; SETBIT <key> 7 1", 500, value_bytes=(90_000, 110_000)),
     DataSet("a small JSON document", """JSON.SET <key> $ '{"id":<number>,"name":"<value>","tags":[1,2]}'""", 100_000),
     DataSet("a Bloom filter for 10,000 items", "BF.RESERVE <key> 0.01 10000 ; BF.ADD <key> <value>", 3000),
     available(replace(SHORT_STRINGS, keys=200_000)),

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
 from harness.checks import Failure, expect
@@ -19,7 +18,7 @@ TRIAL_GROWTH = 16
 
 
 def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment], rounds: int, turn_s: float) -> Turns:
-    """The microseconds per operation in each turn. A turn takes about `turn_s` of the last side and the client."""
+    """The microseconds per operation in each turn. The last side's turn takes about `turn_s` for each server."""
     source.constants.update(zip(("sha", "sha2"), map(forms.digest, case.scripts), strict=False))
     if "<dump>" in case.request:
         source.constants["dump"] = sides[0].entry.call("DUMP", Rows(source, 1).variable("key")[0])
@@ -27,7 +26,7 @@ def time_case(case: Case, form: str, source: Source, sides: Sequence[Deployment]
         for side in sides:
             side.entry.call("SCRIPT", "LOAD", script)
     sizes = [_sizes(side, source) for side in sides]
-    count = _turn_length(case, form, source, sides[-1], turn_s)
+    count = _turn_length(case, form, source, sides[-1], turn_s * len(sides[-1].servers))
     turns: Turns = {side.product.name: [] for side in sides}
     for number in range(rounds):
         # Another side begins each round, so that none always finds the caches as the same neighbour left them.
@@ -68,9 +67,10 @@ def _round(case: Case, form: str, rows: Rows, sides: Sequence[Deployment]) -> di
     for side in sides:
         try:
             side.loader.pour(before)
-            begun = time.process_time()
-            servers_s = side.timed(partial(side.clients.exchange, batches, case.tolerates))
-            seconds[side.product.name] = servers_s, time.process_time() - begun
+            servers_s, client_s = side.settle(), time.process_time()
+            side.clients.exchange(batches, case.tolerates)
+            client_s = time.process_time() - client_s
+            seconds[side.product.name] = side.settle() - servers_s, client_s
             side.loader.pour(after)
         except Failure as failure:
             raise Failure(f"{side.product.name}: {failure}") from None

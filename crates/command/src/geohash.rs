@@ -73,6 +73,40 @@ impl Point {
     }
 }
 
+/// A limit on the distance between two points. Most points that a search visits are too far away, and a few
+/// multiplications prove that.
+struct DistanceLimit {
+    limit_m: f64,
+    /// The haversine of a slightly larger distance. The margin is far larger than any rounding error.
+    haversine_max: f64,
+}
+
+impl DistanceLimit {
+    fn new(limit_m: f64) -> Self {
+        let half_angle = (limit_m * 1.000_01 + 1.0) / (2.0 * EARTH_RADIUS_M);
+        let sine = if half_angle < PI / 2.0 { sin(half_angle) } else { f64::INFINITY };
+        Self { limit_m, haversine_max: sine * sine }
+    }
+
+    /// The distance between the points, unless it exceeds the limit.
+    fn distance_m(&self, from: Point, to: Point) -> Option<f64> {
+        // A Taylor series that ends with a negative term is a lower bound of the sine or the cosine.
+        let sin_of_half = |difference: f64| {
+            let x = radians(difference).abs() / 2.0;
+            (x - x * x * x * (1.0 / 6.0)).max(0.0)
+        };
+        let cos = |latitude: f64| {
+            let square = radians(latitude) * radians(latitude);
+            1.0 - square * (0.5 - square * (1.0 / 24.0 - square * (1.0 / 720.0)))
+        };
+        let (u, v) = (sin_of_half(to.latitude - from.latitude), sin_of_half(to.longitude - from.longitude));
+        if u * u + cos(from.latitude) * cos(to.latitude) * v * v > self.haversine_max {
+            return None;
+        }
+        Some(from.distance_m(to)).filter(|distance_m| *distance_m <= self.limit_m)
+    }
+}
+
 fn radians(degrees: f64) -> f64 {
     degrees * (PI / 180.0)
 }
@@ -110,16 +144,18 @@ pub(crate) struct Area {
 }
 
 impl Area {
-    /// The point's distance from the center, or `None` if it is outside the area.
-    pub(crate) fn distance_m(&self, point: Point) -> Option<f64> {
-        match self.shape {
-            Shape::Circle { radius_m } => {
-                Some(self.center.distance_m(point)).filter(|distance| *distance <= radius_m)
-            }
-            Shape::Box { width_m, height_m } => {
+    /// A function that returns a point's distance from the center, or `None` if the point is outside the area.
+    pub(crate) fn distances_m(self) -> impl Fn(Point) -> Option<f64> {
+        let limit = DistanceLimit::new(match self.shape {
+            Shape::Circle { radius_m } => radius_m,
+            Shape::Box { width_m, .. } => width_m / 2.0,
+        });
+        move |point| match self.shape {
+            Shape::Circle { .. } => limit.distance_m(self.center, point),
+            Shape::Box { height_m, .. } => {
                 let on_meridian = Point { longitude: self.center.longitude, latitude: point.latitude };
                 let within = along_meridian_m(point.latitude, self.center.latitude) <= height_m / 2.0
-                    && point.distance_m(on_meridian) <= width_m / 2.0;
+                    && limit.distance_m(point, on_meridian).is_some();
                 within.then(|| self.center.distance_m(point))
             }
         }
@@ -300,7 +336,14 @@ fn spread_bits(number: u64) -> u64 {
 
 /// The inverse of [`spread_bits`]; ignores the odd bit positions.
 fn compact_bits(number: u64) -> u64 {
-    (0..32).fold(0, |bits, at| bits | (number >> (2 * at) & 1) << at)
+    const STAGES: [(u32, u64); 5] = [
+        (1, 0x3333_3333_3333_3333),
+        (2, 0x0f0f_0f0f_0f0f_0f0f),
+        (4, 0x00ff_00ff_00ff_00ff),
+        (8, 0x0000_ffff_0000_ffff),
+        (16, 0x0000_0000_ffff_ffff),
+    ];
+    STAGES.iter().fold(number & 0x5555_5555_5555_5555, |bits, (shift, mask)| (bits | bits >> shift) & mask)
 }
 
 #[cfg(test)]

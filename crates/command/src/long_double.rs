@@ -69,7 +69,21 @@ impl LongDouble {
             [b'e' | b'E', rest @ ..] => parse_power(rest)?,
             _ => return None,
         };
-        Self::from_decimal(negative, digits, decimals, power)
+        Self::from_short_decimal(negative, digits, decimals, power)
+            .or_else(|| Self::from_decimal(negative, digits, decimals, power))
+    }
+
+    /// `digits.decimals * 10^power`, if one division of 128 bits can compute it and it isn't zero.
+    fn from_short_decimal(negative: bool, digits: &[u8], decimals: &[u8], power: i64) -> Option<Self> {
+        let places = u32::try_from(decimals.len() as i64 - power).ok().filter(|places| *places <= 18)?;
+        let number = digits
+            .iter()
+            .chain(decimals)
+            .try_fold(0u128, |number, digit| number.checked_mul(10)?.checked_add(u128::from(digit - b'0')))?;
+        let shift = number.leading_zeros();
+        // The divisor is below 2^60, so the quotient has more bits than the precision, as rounding requires.
+        let (number, divisor) = (number.checked_shl(shift)?, u128::from(10u64.pow(places)));
+        Some(Self::rounded(negative, number / divisor, -(shift as i32), number % divisor != 0))
     }
 
     /// `digits.decimals * 10^power`.
@@ -219,7 +233,7 @@ impl LongDouble {
 }
 
 /// `value / 2^power`, rounded to nearest, ties to even; `value` is below 2^122.
-fn divide_by_power_of_two(value: u128, power: u32) -> u128 {
+pub(crate) fn divide_by_power_of_two(value: u128, power: u32) -> u128 {
     if power >= u128::BITS - 1 {
         return 0;
     }

@@ -1,8 +1,5 @@
 //! Bit operations on strings. Bit 0 is the most significant bit of the first byte.
 
-use crate::charges::contiguous;
-use std::borrow::Cow;
-
 use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
@@ -11,7 +8,11 @@ use crate::families::strings::STRING_BYTES_MAX;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::StringRef;
 use base::database::{EventClass, Expiry};
+use multiversion::multiversion;
 use resp::number::parse_integer;
+
+/// BITOP combines its sources in blocks of this size, which stay in the processor's nearest cache.
+const BLOCK_BYTES: usize = 8 << 10;
 
 const fn bitmap(id: u16, name: &'static str, arity: i32) -> Spec {
     Spec::new(id, name, arity, Group::Bitmap, Scope::Keys)
@@ -147,15 +148,21 @@ fn bitcount(c: &mut Context<'_>) -> Result<(), Error> {
 
 /// Counts the set bits from `first` to `last`, both included and inside `value`.
 fn count_ones(value: StringRef<'_>, first: usize, last: usize) -> u64 {
-    let count = |bytes: &[u8]| {
-        let (chunks, rest) = bytes.as_chunks::<8>();
-        chunks.iter().map(|chunk| u64::from(u64::from_ne_bytes(*chunk).count_ones())).sum::<u64>()
-            + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
-    };
-    let all = value.pieces(first / 8..last / 8 + 1).map(count).sum::<u64>();
+    let all = value.pieces(first / 8..last / 8 + 1).map(ones_in).sum::<u64>();
     let before = bit_at(value, first).1 & !(0xff >> (first % 8));
     let after = bit_at(value, last).1 & (0x7f >> (last % 8));
     all - u64::from(before.count_ones()) - u64::from(after.count_ones())
+}
+
+/// Counts the set bits of a slice.
+#[multiversion(targets = "simd")]
+fn ones_in(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let mut count = 0;
+    for word in words {
+        count += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    count + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
 fn bitpos(c: &mut Context<'_>) -> Result<(), Error> {
@@ -200,8 +207,13 @@ fn find_bit(value: StringRef<'_>, first: usize, last: usize, on: bool) -> Option
     while at <= last {
         let (bit, byte) = bit_at(value, at);
         if at.is_multiple_of(8) && byte == skip {
-            let bytes = value.pieces(at / 8..last / 8 + 1).flatten();
-            at += 8 * bytes.take_while(|byte| **byte == skip).count();
+            for piece in value.pieces(at / 8..last / 8 + 1) {
+                let skipped = leading_run(piece, skip);
+                at += 8 * skipped;
+                if skipped < piece.len() {
+                    break;
+                }
+            }
             continue;
         }
         if bit == on {
@@ -212,8 +224,27 @@ fn find_bit(value: StringRef<'_>, first: usize, last: usize, on: bool) -> Option
     None
 }
 
+/// The number of bytes at the start of `bytes` that equal `byte`.
+#[multiversion(targets = "simd")]
+fn leading_run(bytes: &[u8], byte: u8) -> usize {
+    let mut length = 0;
+    // A block is compared without a branch, so that the compiler can use vector instructions.
+    for block in bytes.as_chunks::<256>().0 {
+        let mut differences = 0;
+        for other in block {
+            differences |= other ^ byte;
+        }
+        if differences != 0 {
+            break;
+        }
+        length += block.len();
+    }
+    length += 8 * bytes[length..].as_chunks().0.iter().take_while(|word| **word == [byte; 8]).count();
+    length + bytes[length..].iter().take_while(|other| **other == byte).count()
+}
+
 /// The operation of BITOP.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BitOp {
     And,
     Or,
@@ -259,22 +290,54 @@ impl BitOp {
         ))
     }
 
-    /// Combines one byte of each source.
-    fn byte(self, first: u8, others: impl Iterator<Item = u8>) -> u8 {
+    /// Combines the first `length` bytes of the sources. Shorter sources are padded with zeros.
+    fn combine(self, sources: &[StringRef<'_>], length: usize) -> Vec<u8> {
+        let mut result = Vec::with_capacity(length);
+        for start in (0..length).step_by(BLOCK_BYTES) {
+            let end = length.min(start + BLOCK_BYTES);
+            sources[0].pieces(start..end).for_each(|piece| result.extend_from_slice(piece));
+            result.resize(end, 0);
+            self.combine_block(&mut result[start..], &sources[1..], start);
+        }
+        result
+    }
+
+    /// Combines `block`, which holds the first source's bytes from `start` on, with the other sources.
+    fn combine_block(self, block: &mut [u8], others: &[StringRef<'_>], start: usize) {
         match self {
-            Self::And => others.fold(first, |all, byte| all & byte),
-            Self::Or => others.fold(first, |all, byte| all | byte),
-            Self::Xor => others.fold(first, |all, byte| all ^ byte),
-            Self::Not => !first,
-            Self::Diff => first & !others.fold(0, |all, byte| all | byte),
-            Self::Diff1 => !first & others.fold(0, |all, byte| all | byte),
-            Self::AndOr => first & others.fold(0, |all, byte| all | byte),
+            Self::And => fold(block, others, start, |all, byte| all & byte),
+            Self::Or => fold(block, others, start, |all, byte| all | byte),
+            Self::Xor => fold(block, others, start, |all, byte| all ^ byte),
+            Self::Not => block.iter_mut().for_each(|byte| *byte = !*byte),
+            Self::Diff => fold(block, others, start, |all, byte| all & !byte),
+            Self::Diff1 | Self::AndOr => {
+                let mut any = vec![0; block.len()];
+                Self::Or.combine_block(&mut any, others, start);
+                let flip = if self == Self::Diff1 { 0xff } else { 0 };
+                block.iter_mut().zip(any).for_each(|(first, any)| *first = (*first ^ flip) & any);
+            }
             Self::One => {
-                let (once, more) =
-                    others.fold((first, 0), |(once, more), byte| (once ^ byte, more | once & byte));
-                once & !more
+                // The low byte has the bits that occur at all, and the high byte the bits that occur again.
+                let mut seen: Vec<u16> = block.iter().map(|first| u16::from(*first)).collect();
+                fold(&mut seen, others, start, |seen, byte| {
+                    seen | u16::from(byte) | (seen & u16::from(byte)) << 8
+                });
+                block.iter_mut().zip(seen).for_each(|(byte, seen)| *byte = (seen & !(seen >> 8)) as u8);
             }
         }
+    }
+}
+
+/// Folds each source's bytes from `start` on into `states`, which has one state for each offset. Bytes past a
+/// source's end are zero.
+fn fold<T: Copy>(states: &mut [T], sources: &[StringRef<'_>], start: usize, step: impl Fn(T, u8) -> T) {
+    for source in sources {
+        let mut done = 0;
+        for piece in source.pieces(start..start + states.len()) {
+            states[done..].iter_mut().zip(piece).for_each(|(state, byte)| *state = step(*state, *byte));
+            done += piece.len();
+        }
+        states[done..].iter_mut().for_each(|state| *state = step(*state, 0));
     }
 }
 
@@ -282,18 +345,16 @@ fn bitop(c: &mut Context<'_>) -> Result<(), Error> {
     let (target, keys) = (c.args[2], &c.args[3..]);
     let op = BitOp::parse(c.args[1])?;
     op.check(keys.len())?;
-    let sources: Vec<Cow<'_, [u8]>> = keys
-        .iter()
-        .map(|key| Ok(contiguous(c.db.string(key)?.unwrap_or_default(), c.meter)?))
-        .collect::<Result<_, Error>>()?;
+    let mut sources = Vec::with_capacity(keys.len());
+    for key in keys {
+        let source = c.db.string(key)?.unwrap_or_default();
+        // No source is copied, but the charge decides how logs replay, and it covers the result's buffer.
+        c.meter.charge_copy(source.len())?;
+        sources.push(source);
+    }
     let length = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     c.meter.charge_growth(length)?;
-    // Shorter sources are padded with zeros.
-    let at = |source: &[u8], at: usize| source.get(at).copied().unwrap_or(0);
-    let result: Vec<u8> = (0..length)
-        .map(|index| op.byte(at(&sources[0], index), sources[1..].iter().map(|source| at(source, index))))
-        .collect();
-    drop(sources);
+    let result = op.combine(&sources, length);
     if length > 0 {
         let before = c.overwritten_kind(target);
         c.db.put_string(target, &result, Expiry::Clear);
@@ -307,28 +368,4 @@ fn bitop(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn bits(value: &[u8]) -> Vec<bool> {
-        (0..value.len() * 8).map(|at| bit_at(value.into(), at).0).collect()
-    }
-
-    proptest! {
-        #[test]
-        fn count_and_find_match_naive_scan(
-            value in proptest::collection::vec(prop_oneof![Just(0u8), Just(255), any::<u8>()], 1..40),
-            first in 0usize..320,
-            last in 0usize..320,
-            on: bool,
-        ) {
-            let all = bits(&value);
-            let (first, last) = (first % all.len(), last % all.len());
-            prop_assume!(first <= last);
-            let part = &all[first..=last];
-            prop_assert_eq!(count_ones((&value).into(), first, last), part.iter().filter(|bit| **bit).count() as u64);
-            prop_assert_eq!(find_bit((&value).into(), first, last, on), part.iter().position(|bit| *bit == on).map(|at| first + at));
-        }
-    }
-}
+mod tests;

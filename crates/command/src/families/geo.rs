@@ -6,9 +6,12 @@ use crate::error::Error;
 use crate::execute::Context;
 use crate::families::sorted_sets::{AddOptions, add};
 use crate::geohash::Point;
+use crate::long_double::divide_by_power_of_two;
 use crate::spec::{self, Flags as F, Group, Scope as At, Spec};
 use base::database::SortedSet;
+use resp::number::IntegerText;
 use resp::{Protocol, Writer};
+use smallvec::SmallVec;
 
 pub(crate) const fn geo(id: u16, name: &'static str, arity: i32) -> Spec {
     Spec::new(id, name, arity, Group::Geo, At::Keys)
@@ -57,21 +60,44 @@ pub(crate) fn unit_m(arg: &[u8]) -> Result<f64, Error> {
         .ok_or(Error::Other("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
+/// Formats `value` as `{:.decimals$}` does, but faster. Without its point, the result must fit a `u64`.
+fn fixed_point(value: f64, decimals: usize) -> SmallVec<u8, 32> {
+    const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+    // The magnitude is `mantissa / 2^power`. A subnormal number is so small that its mantissa doesn't matter.
+    let bits = value.abs().to_bits();
+    let mantissa = bits & ((1 << FRACTION_BITS) - 1) | 1 << FRACTION_BITS;
+    let power = 1023 + FRACTION_BITS - (bits >> FRACTION_BITS) as u32;
+    let unit = 10u64.pow(decimals as u32);
+    let units = divide_by_power_of_two(u128::from(mantissa) * u128::from(unit), power) as u64;
+    let mut text = SmallVec::new();
+    if value.is_sign_negative() {
+        text.push(b'-');
+    }
+    text.extend_from_slice(IntegerText::unsigned(units / unit).as_bytes());
+    text.push(b'.');
+    // Adding the unit keeps the fraction's leading zeros.
+    text.extend_from_slice(&IntegerText::unsigned(unit + units % unit).as_bytes()[1..]);
+    text
+}
+
 /// Writes a distance with four decimals.
 pub(crate) fn reply_distance(reply: &mut Writer<'_>, distance: f64) {
-    reply.text(&format!("{distance:.4}"));
+    reply.bulk(&fixed_point(distance, 4));
 }
 
 /// Writes a point as two doubles with up to 17 decimals, without trailing zeros.
 pub(crate) fn reply_point(reply: &mut Writer<'_>, point: Point) {
     reply.array(2);
     for degrees in [point.longitude, point.latitude] {
-        let text = format!("{degrees:.17}");
-        let text = text.trim_end_matches('0').trim_end_matches('.');
-        let text = if text == "-0" { "0" } else { text };
+        let mut text = fixed_point(degrees, 17);
+        while text.last() == Some(&b'0') {
+            text.pop();
+        }
+        let text = text.strip_suffix(b".").unwrap_or(&text);
+        let text = if text == b"-0" { b"0" } else { text };
         match reply.protocol() {
-            Protocol::Resp2 => reply.text(text),
-            Protocol::Resp3 => reply.raw(format!(",{text}\r\n").as_bytes()),
+            Protocol::Resp2 => reply.bulk(text),
+            Protocol::Resp3 => reply.raw(&[b",", text, b"\r\n"].concat()),
         }
     }
 }
@@ -141,4 +167,26 @@ fn geodist(c: &mut Context<'_>) -> Result<(), Error> {
         _ => c.reply.null(),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// Fractions with a power of two as their denominator include the ties of rounding.
+        #[test]
+        fn fixed_point_matches_the_standard_format(
+            degrees in -180.0..=180.0f64, distance in 0.0..1e8f64, numerator in 0..=180u8, scale in 0..80,
+        ) {
+            let fraction = f64::from(numerator) / 2f64.powi(scale);
+            for value in [degrees, fraction, -fraction, 180.0, f64::MIN_POSITIVE / 2.0] {
+                prop_assert_eq!(fixed_point(value, 17).to_vec(), format!("{value:.17}").into_bytes());
+            }
+            for value in [distance, fraction, f64::from(numerator) / 32.0] {
+                prop_assert_eq!(fixed_point(value, 4).to_vec(), format!("{value:.4}").into_bytes());
+            }
+        }
+    }
 }

@@ -353,7 +353,7 @@ fn search(c: &mut Context<'_>, variant: Variant) -> Result<(), Error> {
     let found = match (set, request.center.zip(request.shape), &request.polygon) {
         (Some(set), Some((center, shape)), _) => {
             let area = Area { center, shape };
-            find(set, &area.score_ranges(), |point| area.distance_m(point), &request, c.meter)?
+            find(set, &area.score_ranges(), area.distances_m(), &request, c.meter)?
         }
         (Some(set), _, Some(polygon)) => {
             find(set, &polygon.score_ranges(), |point| polygon.distance_m(point), &request, c.meter)?

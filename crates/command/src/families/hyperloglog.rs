@@ -1,21 +1,29 @@
 //! HyperLogLog commands. Values are strings in Redis's encoding, so they can move between Redis and Sihai.
 //!
 //! Unlike in Redis, PFCOUNT is read-only: it never caches its result in the string. A cached cardinality in
-//! an imported string is trusted until the next change.
+//! an imported string is trusted until the next change. Recent counts are cached outside the data, in `cache`.
 
 use crate::args::is;
 use crate::charges::contiguous;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
-use base::database::{EventClass, Expiry};
+use base::database::{Database, EventClass, Expiry};
+use base::meter::Meter;
 pub use encoding::SPARSE_BYTES_MAX;
 use encoding::Sketch;
+use registers::{REGISTERS, Registers, ZERO_REGISTERS};
 
+/// The cache of recent counts.
+mod cache;
 /// The string encoding.
 mod encoding;
 /// The cardinality estimator.
 mod estimate;
+/// Loops over all registers, in vector instructions.
+mod registers;
+#[cfg(test)]
+mod tests;
 
 const fn hyperloglog(id: u16, name: &'static str) -> Spec {
     Spec::new(id, name, -2, Group::HyperLogLog, Scope::Keys)
@@ -58,24 +66,24 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 /// The sketch at `key`, if it exists.
-fn sketch(c: &Context<'_>, key: &[u8]) -> Result<Option<Sketch>, Error> {
-    c.db.string(key)?.map(|value| c.meter.within(|| Sketch::read(&contiguous(value, c.meter)?))).transpose()
+fn sketch<'a>(db: &'a dyn Database, key: &[u8], meter: Meter<'_>) -> Result<Option<Sketch<'a>>, Error> {
+    db.string(key)?.map(|value| meter.within(|| Sketch::read(contiguous(value, meter)?))).transpose()
 }
 
 /// Stores a sketch, and charges its growth to the request's memory allowance: a few bytes of arguments can
 /// add 12 kB. In an available database the whole sketch is charged, because all of it is sent to the peers.
-fn store(c: &mut Context<'_>, key: &[u8], sketch: &Sketch) -> Result<(), Error> {
+fn store(c: &mut Context<'_>, key: &[u8], sketch: &[u8]) -> Result<(), Error> {
     if c.meter.is_on() {
         let replaced = c.db.string(key)?.filter(|_| !c.is_available).map_or(0, |old| old.len());
-        c.meter.charge_growth(sketch.bytes().len().saturating_sub(replaced))?;
+        c.meter.charge_growth(sketch.len().saturating_sub(replaced))?;
     }
-    c.db.put_string(key, sketch.bytes(), Expiry::Keep);
+    c.db.put_string(key, sketch, Expiry::Keep);
     Ok(())
 }
 
 fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
-    let before = sketch(c, key)?;
+    let before = sketch(c.db, key, c.meter)?;
     let mut changed = before.is_none();
     let mut sketch = before.unwrap_or_else(Sketch::empty);
     for element in &c.args[2..] {
@@ -84,7 +92,8 @@ fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
     }
     if changed {
         sketch.invalidate_cardinality();
-        store(c, key, &sketch)?;
+        let bytes = sketch.into_bytes();
+        store(c, key, &bytes)?;
         c.db.notify(EventClass::String, "pfadd", key);
     }
     c.reply.integer(i64::from(changed));
@@ -93,14 +102,18 @@ fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
 
 fn pfcount(c: &mut Context<'_>) -> Result<(), Error> {
     let count = match &c.args[1..] {
-        [key] => match sketch(c, key)? {
+        [key] => match sketch(c.db, key, c.meter)? {
             None => 0,
             Some(sketch) => match sketch.cardinality() {
                 Some(count) => count,
-                None => estimate::cardinality(&sketch.registers()?),
+                None => cache::cardinality(key, &sketch)?,
             },
         },
-        keys => estimate::cardinality(&union(c, keys)?.0),
+        keys => {
+            let mut registers = ZERO_REGISTERS;
+            union(c, keys, &mut registers)?;
+            estimate::cardinality(&registers)
+        }
     };
     c.reply.count(count);
     Ok(())
@@ -108,18 +121,16 @@ fn pfcount(c: &mut Context<'_>) -> Result<(), Error> {
 
 fn pfmerge(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
-    let (registers, any_dense) = union(c, &c.args[1..])?;
-    let mut sketch = sketch(c, key)?.unwrap_or_else(Sketch::empty);
+    let mut registers = ZERO_REGISTERS;
+    let any_dense = union(c, &c.args[1..], &mut registers)?;
+    let mut sketch = sketch(c.db, key, c.meter)?.unwrap_or_else(Sketch::empty);
     if any_dense {
         sketch.make_dense()?;
     }
-    for (register, value) in registers.iter().enumerate() {
-        if *value > 0 {
-            sketch.raise(register, *value)?;
-        }
-    }
+    sketch.raise_all(&registers)?;
     sketch.invalidate_cardinality();
-    store(c, key, &sketch)?;
+    let bytes = sketch.into_bytes();
+    store(c, key, &bytes)?;
     // As in Redis, a merge emits `pfadd`.
     c.db.notify(EventClass::String, "pfadd", key);
     c.reply.ok();
@@ -128,7 +139,8 @@ fn pfmerge(c: &mut Context<'_>) -> Result<(), Error> {
 
 fn pfdebug(c: &mut Context<'_>) -> Result<(), Error> {
     let (subcommand, key) = (c.args[1], c.args[2]);
-    let mut sketch = sketch(c, key)?.ok_or(Error::Other("ERR The specified key does not exist"))?;
+    let mut sketch =
+        sketch(c.db, key, c.meter)?.ok_or(Error::Other("ERR The specified key does not exist"))?;
     if is(subcommand, "getreg") {
         // Redis converts to the dense encoding here, which isn't necessary.
         let registers = sketch.registers()?;
@@ -143,7 +155,8 @@ fn pfdebug(c: &mut Context<'_>) -> Result<(), Error> {
         let changes = !sketch.is_dense();
         if changes {
             sketch.make_dense()?;
-            store(c, key, &sketch)?;
+            let bytes = sketch.into_bytes();
+            store(c, key, &bytes)?;
         }
         c.reply.integer(i64::from(changes));
     } else {
@@ -160,7 +173,7 @@ pub fn self_test() -> Result<(), String> {
     let (mut sparse, mut dense) = (Sketch::empty(), Sketch::empty());
     let failed = |error: Error| error.text().into_owned();
     dense.make_dense().map_err(failed)?;
-    let mut model = encoding::ZERO_REGISTERS;
+    let mut model = ZERO_REGISTERS;
     let mut checkpoint = 1_u64;
     for number in 1..=100_000_u64 {
         let (register, value) = encoding::register_and_value(&number.to_le_bytes());
@@ -180,7 +193,7 @@ pub fn self_test() -> Result<(), String> {
             }
             let estimate = estimate::cardinality(&registers);
             let error = estimate.abs_diff(number) as f64;
-            let bound = 4.0 * 1.04 / (encoding::REGISTERS as f64).sqrt() * number as f64;
+            let bound = 4.0 * 1.04 / (REGISTERS as f64).sqrt() * number as f64;
             if error > bound.max(0.5) {
                 return Err(format!("TESTFAILED {number} elements are estimated as {estimate}"));
             }
@@ -191,29 +204,22 @@ pub fn self_test() -> Result<(), String> {
 
 /// Merges two encoded sketches by taking the maximum of each register. Returns `None` if either is invalid.
 pub fn merge(left: &[u8], right: &[u8]) -> Option<Vec<u8>> {
-    let (mut sketch, other) = (Sketch::read(left).ok()?, Sketch::read(right).ok()?);
+    let (mut sketch, other) = (Sketch::read(left.into()).ok()?, Sketch::read(right.into()).ok()?);
     if other.is_dense() {
         sketch.make_dense().ok()?;
     }
-    for (register, value) in other.registers().ok()?.iter().enumerate() {
-        if *value > 0 {
-            sketch.raise(register, *value).ok()?;
-        }
-    }
+    sketch.raise_all(&other.registers().ok()?).ok()?;
     sketch.invalidate_cardinality();
-    Some(sketch.bytes().to_vec())
+    Some(sketch.into_bytes())
 }
 
-/// The maximum of each register over all keys, and whether any of the keys is dense.
-fn union(c: &Context<'_>, keys: &[&[u8]]) -> Result<(encoding::Registers, bool), Error> {
-    let mut all = encoding::ZERO_REGISTERS;
+/// Raises `registers` to the maximum of each register over all keys. Returns whether any key is dense.
+fn union(c: &Context<'_>, keys: &[&[u8]], registers: &mut Registers) -> Result<bool, Error> {
     let mut any_dense = false;
     for key in keys {
-        let Some(sketch) = sketch(c, key)? else { continue };
+        let Some(sketch) = sketch(c.db, key, c.meter)? else { continue };
         any_dense |= sketch.is_dense();
-        for (max, value) in all.iter_mut().zip(sketch.registers()?.iter()) {
-            *max = (*max).max(*value);
-        }
+        sketch.merge_into(registers)?;
     }
-    Ok((all, any_dense))
+    Ok(any_dense)
 }

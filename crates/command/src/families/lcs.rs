@@ -1,4 +1,5 @@
-//! LCS: the longest common subsequence of two strings, by the textbook dynamic program.
+//! LCS: the longest common subsequence of two strings. The textbook dynamic program is computed for 64 cells at
+//! once: Heikki Hyyrö, "Bit-parallel LCS-length computation revisited" (2004).
 
 use crate::args::{integer, is};
 use crate::charges::contiguous;
@@ -97,10 +98,11 @@ fn lcs(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The LCS length for every pair of prefixes.
+/// The LCS length for every pair of prefixes, as differences. There is a row for each prefix of `a`, with a bit
+/// for each byte of `b`. The bit is clear if appending that byte to the prefix of `b` lengthens the LCS.
 struct Table {
-    width: usize,
-    lengths: Vec<u32>,
+    row_words: usize,
+    rows: Vec<u64>,
 }
 
 /// A contiguous run of bytes common to both strings.
@@ -115,29 +117,45 @@ impl Table {
     fn new(a: &[u8], b: &[u8], meter: Meter<'_>) -> Result<Self, Error> {
         const TOO_LARGE: Error =
             Error::Other("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
-        let width = b.len() + 1;
-        let cells = (a.len() + 1).checked_mul(width).ok_or(TOO_LARGE)?;
+        // The limit and the charge count four bytes for each cell, as Redis needs. They decide how logs replay.
+        let cells = (a.len() + 1).checked_mul(b.len() + 1).ok_or(TOO_LARGE)?;
         if cells > STRING_BYTES_MAX / size_of::<u32>() {
             return Err(TOO_LARGE);
         }
         meter.charge_work(cells * size_of::<u32>())?;
-        let mut lengths = vec![0; cells];
-        for (row, byte) in a.iter().enumerate() {
-            let (above, below) = lengths[row * width..(row + 2) * width].split_at_mut(width);
-            for (column, other) in b.iter().enumerate() {
-                below[column + 1] =
-                    if byte == other { above[column] + 1 } else { above[column + 1].max(below[column]) };
+        let row_words = b.len().div_ceil(64);
+        // Each byte value of `a` gets a mask of its positions in `b`. All other values share mask 0.
+        let (mut mask_of, mut count) = ([0u16; 256], 1);
+        for byte in a {
+            if mask_of[usize::from(*byte)] == 0 {
+                mask_of[usize::from(*byte)] = count;
+                count += 1;
             }
         }
-        Ok(Self { width, lengths })
+        let mask_at = |byte: &u8| usize::from(mask_of[usize::from(*byte)]) * row_words;
+        let mut masks = vec![0u64; usize::from(count) * row_words];
+        for (column, byte) in b.iter().enumerate() {
+            masks[mask_at(byte) + column / 64] |= 1 << (column % 64);
+        }
+        let mut rows = vec![u64::MAX; (a.len() + 1) * row_words];
+        for (row, byte) in a.iter().enumerate() {
+            let (above, below) = rows[row * row_words..].split_at_mut(row_words);
+            let mut carry = false;
+            for ((below, above), mask) in below.iter_mut().zip(&*above).zip(&masks[mask_at(byte)..]) {
+                (*below, carry) = above.carrying_add(above & mask, carry);
+                *below |= above & !mask;
+            }
+        }
+        Ok(Self { row_words, rows })
     }
 
-    fn at(&self, in_a: usize, in_b: usize) -> u32 {
-        self.lengths[in_a * self.width + in_b]
+    /// Whether the LCS of the prefixes with these lengths is shorter without the last byte of the prefix of `b`.
+    fn needs_last_of_b(&self, in_a: usize, in_b: usize) -> bool {
+        self.rows[in_a * self.row_words + (in_b - 1) / 64] >> ((in_b - 1) % 64) & 1 == 0
     }
 
     fn length(&self) -> u32 {
-        self.lengths[self.lengths.len() - 1]
+        self.rows[self.rows.len() - self.row_words..].iter().map(|word| word.count_zeros()).sum()
     }
 
     /// Backtracks from the ends of both strings and visits the positions of each byte of the subsequence. On
@@ -149,7 +167,7 @@ impl Table {
                 in_a -= 1;
                 in_b -= 1;
                 visit(in_a, in_b);
-            } else if self.at(in_a - 1, in_b) > self.at(in_a, in_b - 1) {
+            } else if self.needs_last_of_b(in_a, in_b) {
                 in_a -= 1;
             } else {
                 in_b -= 1;
@@ -194,6 +212,23 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn table_matches_the_textbook_table(a in "[a-d]{0,80}", b in "[b-e]{0,200}|b{0,70}e{0,140}[a-d]{0,9}") {
+            let (a, b) = (a.as_bytes(), b.as_bytes());
+            let table = Table::new(a, b, Meter::NONE).expect("small");
+            let mut lengths = vec![vec![0; b.len() + 1]; a.len() + 1];
+            for (i, j) in (1..=a.len()).flat_map(|i| (1..=b.len()).map(move |j| (i, j))) {
+                let (above, left) = (lengths[i - 1][j], lengths[i][j - 1]);
+                if a[i - 1] == b[j - 1] {
+                    lengths[i][j] = lengths[i - 1][j - 1] + 1;
+                } else {
+                    lengths[i][j] = above.max(left);
+                    prop_assert_eq!(table.needs_last_of_b(i, j), above > left);
+                }
+            }
+            prop_assert_eq!(table.length(), lengths[a.len()][b.len()]);
+        }
+
         #[test]
         fn sequence_is_longest_and_equals_the_matches(a in "[abc]{0,12}", b in "[abc]{0,12}") {
             let (a, b) = (a.as_bytes(), b.as_bytes());

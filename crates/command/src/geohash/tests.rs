@@ -49,6 +49,30 @@ proptest! {
         prop_assert_eq!(back.score(), point.score());
     }
 
+    #[test]
+    fn compacting_keeps_the_even_bits(number: u64) {
+        prop_assert_eq!(compact_bits(number), (0..32).fold(0, |bits, at| bits | (number >> (2 * at) & 1) << at));
+    }
+
+    /// The second point is at any scale of distance from the first point, or from its antipode.
+    #[test]
+    fn limit_accepts_exactly_the_points_within_it(
+        from in points_and_edges(), offset in points(), scale in 0..40, is_opposite: bool,
+    ) {
+        let (east, sign) = if is_opposite { (180.0, -1.0) } else { (0.0, 1.0) };
+        let longitude = from.longitude + east + offset.longitude / 2f64.powi(scale);
+        let latitude = sign * from.latitude + offset.latitude / 2f64.powi(scale);
+        let to = Point {
+            longitude: (longitude + 180.0).rem_euclid(360.0) - 180.0,
+            latitude: latitude.clamp(-LATITUDE_MAX, LATITUDE_MAX),
+        };
+        let distance_m = from.distance_m(to);
+        for limit_m in [distance_m, 2.0 * distance_m, f64::INFINITY] {
+            prop_assert_eq!(DistanceLimit::new(limit_m).distance_m(from, to), Some(distance_m));
+        }
+        prop_assert_eq!(DistanceLimit::new(distance_m.next_down()).distance_m(from, to), None);
+    }
+
     /// The scanned cells contain every point of an area, also across the poles and the date line.
     #[test]
     fn score_ranges_cover_the_area(
@@ -63,7 +87,7 @@ proptest! {
         });
         for other in near.chain(others) {
             let score = other.score();
-            if area.distance_m(Point::from_score(score)).is_some() {
+            if area.distances_m()(Point::from_score(score)).is_some() {
                 prop_assert!(area.score_ranges().iter().any(|scores| scores.contains(&score)), "{other:?}");
             }
         }

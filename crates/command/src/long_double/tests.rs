@@ -104,6 +104,15 @@ proptest! {
     }
 
     #[test]
+    fn short_decimals_parse_like_long_ones(
+        negative: bool, digits in "[1-9][0-9]{0,19}", decimals in "[0-9]{0,18}|5|25", power in 0..=18i64,
+    ) {
+        let (digits, decimals, power) = (digits.as_bytes(), decimals.as_bytes(), decimals.len() as i64 - power);
+        let expected = LongDouble::from_decimal(negative, digits, decimals, power);
+        prop_assert_eq!(LongDouble::from_short_decimal(negative, digits, decimals, power), expected);
+    }
+
+    #[test]
     fn addition_commutes(a in "-?[0-9]{1,20}(\\.[0-9]{1,20})?(e-?[0-9]{1,2})?", b in "-?[0-9]{1,20}(\\.[0-9]{1,20})?") {
         prop_assert_eq!(sum(&a, &b), sum(&b, &a));
     }

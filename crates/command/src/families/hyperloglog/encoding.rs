@@ -21,12 +21,10 @@
 //! of a run, and is dense from then on. Runs are split and merged exactly as in Redis, so equal histories
 //! give equal bytes.
 
+use super::registers::{self, INDEX_BITS, PACKED_BYTES, REGISTERS, Registers, ZERO_REGISTERS};
 use crate::error::Error;
+use std::borrow::Cow;
 
-/// The number of registers.
-pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
-/// The hash bits that select the register.
-const INDEX_BITS: usize = 14;
 /// The remaining hash bits, which determine the register's value.
 pub(super) const HASH_BITS: usize = 64 - INDEX_BITS;
 /// Redis's default for `hll-sparse-max-bytes`. It is a constant here, because all replicas must agree on it.
@@ -34,7 +32,8 @@ pub const SPARSE_BYTES_MAX: usize = 3000;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
-const DENSE_BYTES: usize = HEADER_BYTES + (REGISTERS * 6).div_ceil(8);
+/// The length of a dense sketch.
+pub(super) const DENSE_BYTES: usize = HEADER_BYTES + PACKED_BYTES;
 /// The header offset of the encoding byte, and its two values.
 const ENCODING_AT: usize = 4;
 const DENSE: u8 = 0;
@@ -51,10 +50,6 @@ const VALUE_MAX: u8 = 32;
 
 /// The number of runs that `merge_runs` examines, starting with the run before the change.
 const MERGE_WINDOW_RUNS: usize = 5;
-
-/// The value of each register.
-pub(super) type Registers = [u8; REGISTERS];
-pub(super) const ZERO_REGISTERS: Registers = [0; REGISTERS];
 
 const NOT_HLL: Error = Error::Other("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: Error = Error::Other("INVALIDOBJ Corrupted HLL object detected");
@@ -104,31 +99,50 @@ impl Run {
     }
 }
 
-/// An encoded HyperLogLog.
-pub(super) struct Sketch(Vec<u8>);
+/// The place of a run in a sparse sketch.
+#[derive(Clone, Copy)]
+struct RunCursor {
+    /// The offset of the previous run, or of this run if it is the first.
+    before: usize,
+    /// The offset of the run.
+    at: usize,
+    /// The run's first register.
+    first: usize,
+}
 
-impl Sketch {
+impl RunCursor {
+    const START: Self = Self { before: HEADER_BYTES, at: HEADER_BYTES, first: 0 };
+}
+
+/// An encoded HyperLogLog. A stored sketch is only copied when it changes.
+pub(super) struct Sketch<'a>(Cow<'a, [u8]>);
+
+impl<'a> Sketch<'a> {
     pub(super) fn empty() -> Self {
         let mut bytes = MAGIC.to_vec();
         bytes.resize(HEADER_BYTES, 0);
         bytes[ENCODING_AT] = SPARSE;
         Run { value: 0, length: ZEROS_MAX }.write(&mut bytes);
-        Self(bytes)
+        Self(bytes.into())
     }
 
     /// Validates the header and, if dense, the length. Sparse runs are validated when they are traversed.
-    pub(super) fn read(string: &[u8]) -> Result<Self, Error> {
+    pub(super) fn read(string: Cow<'a, [u8]>) -> Result<Self, Error> {
         let looks_right = string.len() >= HEADER_BYTES
             && string.starts_with(MAGIC)
             && match string[ENCODING_AT] {
                 DENSE => string.len() == DENSE_BYTES,
                 encoding => encoding == SPARSE,
             };
-        if looks_right { Ok(Self(string.to_vec())) } else { Err(NOT_HLL) }
+        if looks_right { Ok(Self(string)) } else { Err(NOT_HLL) }
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
         &self.0
+    }
+
+    pub(super) fn into_bytes(self) -> Vec<u8> {
+        self.0.into_owned()
     }
 
     pub(super) fn is_dense(&self) -> bool {
@@ -143,27 +157,34 @@ impl Sketch {
 
     /// Marks the cached cardinality as invalid.
     pub(super) fn invalidate_cardinality(&mut self) {
-        self.0[CARDINALITY_AT + 7] |= UNKNOWN;
+        self.0.to_mut()[CARDINALITY_AT + 7] |= UNKNOWN;
     }
 
     /// The values of all registers.
     pub(super) fn registers(&self) -> Result<Registers, Error> {
         let mut all = ZERO_REGISTERS;
+        self.merge_into(&mut all)?;
+        Ok(all)
+    }
+
+    /// Raises each of `all` to the value of this sketch's register, if that value is higher.
+    pub(super) fn merge_into(&self, all: &mut Registers) -> Result<(), Error> {
+        let bytes = &self.0[HEADER_BYTES..];
         if self.is_dense() {
-            for (register, value) in all.iter_mut().enumerate() {
-                *value = self.dense(register);
-            }
-            return Ok(all);
+            registers::raise_unpacked(all, bytes);
+            return Ok(());
         }
-        let (mut at, mut first) = (HEADER_BYTES, 0);
-        while at < self.0.len() {
-            let (run, bytes) = Run::read(&self.0[at..]);
+        let (mut at, mut first) = (0, 0);
+        while at < bytes.len() {
+            let (run, run_bytes) = Run::read(&bytes[at..]);
             let registers = all.get_mut(first..first + run.length).ok_or(CORRUPT)?;
-            registers.fill(run.value);
+            if run.value > 0 {
+                registers.iter_mut().take(VALUES_MAX).for_each(|value| *value = run.value.max(*value));
+            }
             first += run.length;
-            at += bytes;
+            at += run_bytes;
         }
-        if first == REGISTERS { Ok(all) } else { Err(CORRUPT) }
+        if first == REGISTERS { Ok(()) } else { Err(CORRUPT) }
     }
 
     /// Raises a register to `value` if it is lower. Returns true if it changed.
@@ -171,8 +192,20 @@ impl Sketch {
         if self.is_dense() {
             Ok(self.raise_dense(register, value))
         } else {
-            self.raise_sparse(register, value)
+            self.raise_sparse(&mut { RunCursor::START }, register, value)
         }
+    }
+
+    /// Raises all registers to `values`. The bytes are the same as after `raise` for each register in order.
+    pub(super) fn raise_all(&mut self, values: &Registers) -> Result<(), Error> {
+        let mut cursor = RunCursor::START;
+        let mut rest = values.iter().enumerate().filter(|(_, value)| **value > 0);
+        while !self.is_dense() {
+            let Some((register, value)) = rest.next() else { return Ok(()) };
+            self.raise_sparse(&mut cursor, register, *value)?;
+        }
+        registers::raise_packed(&mut self.0.to_mut()[HEADER_BYTES..], values);
+        Ok(())
     }
 
     /// The runs in the format of PFDEBUG DECODE, or `None` if dense.
@@ -199,13 +232,11 @@ impl Sketch {
             return Ok(());
         }
         let registers = self.registers()?;
-        self.0.truncate(HEADER_BYTES);
-        self.0.resize(DENSE_BYTES, 0);
-        self.0[ENCODING_AT] = DENSE;
-        for (register, value) in registers.iter().enumerate() {
-            self.set_dense(register, *value);
-        }
-        Ok(())
+        let bytes = self.0.to_mut();
+        bytes.truncate(HEADER_BYTES);
+        bytes.resize(DENSE_BYTES, 0);
+        bytes[ENCODING_AT] = DENSE;
+        self.raise_all(&registers)
     }
 
     /// The offset and value of the two bytes that contain a register, and the register's shift within them.
@@ -223,9 +254,10 @@ impl Sketch {
     fn set_dense(&mut self, register: usize, value: u8) {
         let (at, pair, shift) = self.dense_pair(register);
         let [low, high] = (pair & !(0x3f << shift) | u16::from(value & 0x3f) << shift).to_le_bytes();
-        self.0[at] = low;
+        let bytes = self.0.to_mut();
+        bytes[at] = low;
         // The last register has no second byte.
-        if let Some(byte) = self.0.get_mut(at + 1) {
+        if let Some(byte) = bytes.get_mut(at + 1) {
             *byte = high;
         }
     }
@@ -238,13 +270,15 @@ impl Sketch {
         raises
     }
 
-    fn raise_sparse(&mut self, register: usize, value: u8) -> Result<bool, Error> {
+    /// Raises a register of a sparse sketch. The search for the register starts at `cursor`, which is then
+    /// moved to a run from which any later register can be found.
+    fn raise_sparse(&mut self, cursor: &mut RunCursor, register: usize, value: u8) -> Result<bool, Error> {
         if value > VALUE_MAX {
             self.make_dense()?;
             return Ok(self.raise_dense(register, value));
         }
         // Find the run that contains the register, and the start of the previous run.
-        let (mut before, mut at, mut first) = (HEADER_BYTES, HEADER_BYTES, 0);
+        let RunCursor { mut before, mut at, mut first } = std::mem::replace(cursor, RunCursor::START);
         let (run, bytes) = loop {
             if at >= self.0.len() {
                 return Err(CORRUPT);
@@ -253,6 +287,8 @@ impl Sketch {
             if register < first + run.length {
                 break (run, bytes);
             }
+            // The cursor stays one run behind, because no earlier run can move when runs are merged.
+            *cursor = RunCursor { before, at, first };
             before = at;
             at += bytes;
             first += run.length;
@@ -274,7 +310,7 @@ impl Sketch {
             self.make_dense()?;
             return Ok(self.raise_dense(register, value));
         }
-        self.0.splice(at..end, runs);
+        self.0.to_mut().splice(at..end, runs);
         self.merge_runs(before);
         Ok(true)
     }
@@ -291,7 +327,7 @@ impl Sketch {
                 if next.value == run.value && length <= VALUES_MAX {
                     let mut joined = Vec::with_capacity(1);
                     Run { length, ..run }.write(&mut joined);
-                    self.0.splice(at..at + 2, joined);
+                    self.0.to_mut().splice(at..at + 2, joined);
                     // The merged run may merge with the next one too.
                     continue;
                 }

@@ -1,17 +1,14 @@
 //! The HyperLogLog cardinality estimator. It needs no bias correction at either end of its range: Otmar Ertl,
 //! "New cardinality estimation algorithms for HyperLogLog sketches" (arXiv:1702.01284), algorithm 6.
 
-use super::encoding::{HASH_BITS, REGISTERS, Registers};
+use super::encoding::HASH_BITS;
+use super::registers::{self, REGISTERS, Registers};
 
 /// The constant of the estimator for any number of registers: 1/(2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
 pub(super) fn cardinality(registers: &Registers) -> u64 {
-    // The values of registers take six bits.
-    let mut histogram = [0u32; 64];
-    for value in registers {
-        histogram[usize::from(value & 63)] += 1;
-    }
+    let histogram = registers::histogram(registers);
     let all = REGISTERS as f64;
     let mut z = all * tau((all - f64::from(histogram[HASH_BITS + 1])) / all);
     for count in histogram[1..=HASH_BITS].iter().rev() {

@@ -1,0 +1,70 @@
+//! The registers of a HyperLogLog as an array, and the loops over all of them. Each loop is compiled for
+//! several sets of vector instructions, and the processor's best set is chosen at run time (decision 65). The
+//! loops use only integers, so their results are equal on every processor.
+
+use multiversion::multiversion;
+
+/// The hash bits that select the register.
+pub(super) const INDEX_BITS: usize = 14;
+/// The number of registers.
+pub(super) const REGISTERS: usize = 1 << INDEX_BITS;
+/// The size of all registers in the dense encoding, which packs four registers into three bytes.
+pub(super) const PACKED_BYTES: usize = REGISTERS / 4 * 3;
+
+/// The value of each register. A value has six bits.
+pub(super) type Registers = [u8; REGISTERS];
+pub(super) const ZERO_REGISTERS: Registers = [0; REGISTERS];
+
+/// The maximum of each of four packed registers and the corresponding one of `values`.
+#[inline(always)]
+fn maxima(packed: &[u8; 3], values: &[u8; 4]) -> [u8; 4] {
+    [
+        values[0].max(packed[0] & 63),
+        values[1].max((packed[0] >> 6 | packed[1] << 2) & 63),
+        values[2].max((packed[1] >> 4 | packed[2] << 4) & 63),
+        values[3].max(packed[2] >> 2),
+    ]
+}
+
+/// Raises each of `registers` to the value of the corresponding packed register.
+#[multiversion(targets = "simd")]
+pub(super) fn raise_unpacked(registers: &mut Registers, packed: &[u8]) {
+    for (values, packed) in registers.as_chunks_mut().0.iter_mut().zip(packed.as_chunks().0) {
+        let [a, b, c, d] = maxima(packed, values);
+        (values[0], values[1], values[2], values[3]) = (a, b, c, d);
+    }
+}
+
+/// Raises each packed register to the corresponding value of `registers`.
+#[multiversion(targets = "simd")]
+pub(super) fn raise_packed(packed: &mut [u8], registers: &Registers) {
+    for (packed, values) in packed.as_chunks_mut().0.iter_mut().zip(registers.as_chunks().0) {
+        let [a, b, c, d] = maxima(packed, values);
+        (packed[0], packed[1], packed[2]) = (a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2);
+    }
+}
+
+/// The number of registers with each value. The values lie close together, so one pass of vector comparisons
+/// for each value is faster than one pass that increments a counter for each register.
+#[multiversion(targets = "simd")]
+pub(super) fn histogram(registers: &Registers) -> [u32; 64] {
+    /// With this many columns, the count of a column fits a byte.
+    const COLUMNS: usize = 128;
+    let (mut lowest, mut highest) = (u8::MAX, 0);
+    for value in registers {
+        (lowest, highest) = (lowest.min(*value), highest.max(*value));
+    }
+    let mut histogram = [0; 64];
+    for value in lowest..highest + 1 {
+        let mut counts = [0u8; COLUMNS];
+        for row in registers.as_chunks::<COLUMNS>().0 {
+            for column in 0..COLUMNS {
+                counts[column] += u8::from(row[column] == value);
+            }
+        }
+        for count in counts {
+            histogram[usize::from(value)] += u32::from(count);
+        }
+    }
+    histogram
+}

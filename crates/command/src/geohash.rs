@@ -144,7 +144,8 @@ pub(crate) struct Area {
 }
 
 impl Area {
-    /// A function that returns a point's distance from the center, or `None` if the point is outside the area.
+    /// A function that returns a point's distance from the center, or `None` if the point is outside the
+    /// area.
     pub(crate) fn distances_m(self) -> impl Fn(Point) -> Option<f64> {
         let limit = DistanceLimit::new(match self.shape {
             Shape::Circle { radius_m } => radius_m,

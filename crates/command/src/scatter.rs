@@ -239,10 +239,10 @@ pub fn keys_matching(db: &dyn Database, pattern: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Writes an array of keys, from any number of shards.
-pub fn reply_keys(reply: &mut Writer<'_>, keys: &[Vec<u8>]) {
+pub fn reply_keys(reply: &mut Writer<'_>, keys: &[impl AsRef<[u8]>]) {
     reply.array(keys.len());
     for key in keys {
-        reply.bulk(key);
+        reply.bulk(key.as_ref());
     }
 }
 

@@ -64,17 +64,25 @@ impl<const PAGE_BYTES: u64> PagedBytes<PAGE_BYTES> {
 
     /// Extends the array with zeros to `len`. The new pages share one allocation until they are written to.
     pub(crate) fn grow(&mut self, len: u64) {
-        let (full, rest) = Self::page_and_index(self.len);
-        let tail = self.read(self.len - rest as u64, rest as u64);
-        self.pages.split_off(full);
-        let zeros = |bytes: usize| Page(vec![0; bytes].into());
+        let zeros = |bytes: usize| Page(std::iter::repeat_n(0, bytes).collect());
+        let (mut full, rest) = Self::page_and_index(self.len);
+        if rest > 0 {
+            let mut longer = zeros(PAGE_BYTES.min(len - full as u64 * PAGE_BYTES) as usize);
+            self.pages.update(full, |page| {
+                Arc::make_mut(&mut longer.0)[..rest].copy_from_slice(&page.0);
+                *page = longer;
+            });
+            full += 1;
+        }
         let (count, last) = Self::page_and_index(len);
-        self.pages.append(Tree::from_ordered(std::iter::repeat_n(zeros(PAGE_BYTES as usize), count - full)));
-        if last > 0 {
+        if count > full {
+            let pages = std::iter::repeat_n(zeros(PAGE_BYTES as usize), count - full);
+            self.pages.append(Tree::from_ordered(pages));
+        }
+        if count >= full && last > 0 {
             self.pages.push(zeros(last));
         }
         self.len = len;
-        self.write(full as u64 * PAGE_BYTES, &tail);
     }
 
     pub(crate) fn get(&self, position: u64) -> bool {
@@ -126,5 +134,23 @@ impl<const PAGE_BYTES: u64> PagedBytes<PAGE_BYTES> {
         self.pages.check(|page, _| page.0.len() as u64 == PAGE_BYTES);
         let len = self.pages.iter().map(|page| page.0.len() as u64).sum::<u64>();
         base::invariant!("the pages have the array's length", len == self.len);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growing_keeps_the_bytes_and_appends_zeros() {
+        for (before, after) in (0..14u8).flat_map(|before| (before..14).map(move |after| (before, after))) {
+            let mut model: Vec<u8> = (1..=before).collect();
+            let mut array = PagedBytes::<4>::of(&model);
+            array.grow(after.into());
+            array.check();
+            model.resize(after.into(), 0);
+            assert_eq!(array.read(0, 20), model);
+            assert_eq!(array.cost(), PagedBytes::<4>::of(&model).cost());
+        }
     }
 }

@@ -1,12 +1,13 @@
 //! Cache prefetching for key lookups (decision 29). A lookup in a large keyspace has three dependent cache
 //! misses, but the misses of different keys are independent. A caller that knows the next keys runs each step
 //! for all of them, so that the misses overlap. Members of a large collection are prefetched in the same way,
-//! with two steps for each tree level.
+//! with two steps for each tree level. A scan knows its next keys too, and prefetches a fixed distance ahead.
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;
 use crate::record::Record;
-use crate::slot::Slot;
+use crate::slot::{Entry, Slot};
+use crate::table::Table;
 use base::DatabaseId;
 use base::database::Kind;
 use prefetch_index::prefetch_index;
@@ -32,6 +33,34 @@ pub fn prefetch_slice<T>(all: &[T]) {
 #[inline]
 pub(crate) fn prefetch_record(record: &Record) {
     prefetch_slice(record.prefix(LINE_BYTES));
+}
+
+/// The table's entries from `from` on, in order. Records are prefetched [`PREFETCH_BATCH_MAX`] entries ahead,
+/// and arrays a few slots ahead. `wanted` is the number of entries that the caller expects to read.
+pub(crate) fn prefetched_entries(
+    table: &Table,
+    from: Position,
+    wanted: usize,
+) -> impl Iterator<Item = &Entry> {
+    const SLOTS_AHEAD: u16 = 2;
+    let is_long = wanted > PREFETCH_BATCH_MAX;
+    let slices = table.slices_from(from).inspect(move |slice| {
+        let later = (slice[0].position.slot() + SLOTS_AHEAD) % base::Slot::COUNT;
+        if is_long && let Some(Slot::Small(entries)) = table.slot(Position::of_slot(later)) {
+            prefetch_slice(entries);
+        }
+    });
+    let mut entries = slices.flatten().inspect(|entry| prefetch_record(&entry.record));
+    // The queue is a ring. Only the first `wanted` entries pass through it.
+    let mut queue = [None; PREFETCH_BATCH_MAX];
+    queue.iter_mut().take(wanted).for_each(|place| *place = entries.next());
+    (0..).map_while(move |index: usize| {
+        if index >= wanted {
+            return entries.next();
+        }
+        let later = if wanted - index > PREFETCH_BATCH_MAX { entries.next() } else { None };
+        std::mem::replace(&mut queue[index % PREFETCH_BATCH_MAX], later)
+    })
 }
 
 /// The prefetch state of an upcoming lookup. Affects speed only.
@@ -118,4 +147,25 @@ pub fn prefetch_batch(lookups: &[Option<Prefetch<'_>>; PREFETCH_BATCH_MAX], is_w
         .iter()
         .filter(|record| record.len() > LINE_BYTES)
         .for_each(|record| prefetch_slice(record));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base::database::{Database, Expiry};
+    use base::{Revision, UnixMillis};
+
+    #[test]
+    fn prefetching_yields_all_entries_in_order_however_many_are_wanted() {
+        let mut keyspace = Keyspace::new([1, 2]);
+        keyspace.set_revision(Revision(1));
+        for number in 0..50u8 {
+            keyspace.database(DatabaseId(1), UnixMillis(1)).put_string(&[number], b"v", Expiry::Clear);
+            let table = &keyspace.stores[0].table;
+            for wanted in (0..60).chain([usize::MAX]) {
+                let keys = prefetched_entries(table, Position::FIRST, wanted).map(|entry| entry.record.key());
+                assert!(keys.eq(table.iter().map(|entry| entry.record.key())), "{number}, {wanted}");
+            }
+        }
+    }
 }

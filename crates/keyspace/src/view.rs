@@ -6,7 +6,7 @@ use crate::keyspace::Keyspace;
 use crate::mutators::{Change, Store};
 use crate::pick::pick;
 use crate::position::Position;
-use crate::prefetch::prefetch_record;
+use crate::prefetch::prefetched_entries;
 use crate::rdb::{self, Value};
 use crate::record::Record;
 use crate::shared::SharedEntry;
@@ -235,25 +235,19 @@ impl Database for View<'_> {
         limit: usize,
         visit: &mut dyn FnMut(&[u8], Kind),
     ) -> Option<ScanPosition> {
-        let mut from = Position::of_scan(from);
         // Expired keys count towards the limit, so that a million of them can't stall a scan.
-        let mut left = limit.max(1);
-        loop {
-            let slice = self.store().table.slice_from(from);
-            slice.iter().take(left).for_each(|entry| prefetch_record(&entry.record));
-            let mut last = None;
-            for entry in slice {
-                if left == 0 && last != Some(entry.position) {
-                    return Some(entry.position.to_scan());
-                }
-                if entry.record.is_live(self.now) {
-                    visit(entry.record.key(), entry.record.kind());
-                }
-                left = left.saturating_sub(1);
-                last = Some(entry.position);
+        let (mut left, mut last) = (limit.max(1), None);
+        for entry in prefetched_entries(&self.store().table, Position::of_scan(from), left) {
+            if left == 0 && last != Some(entry.position) {
+                return Some(entry.position.to_scan());
             }
-            from = last?.next()?;
+            if entry.record.is_live(self.now) {
+                visit(entry.record.key(), entry.record.kind());
+            }
+            left = left.saturating_sub(1);
+            last = Some(entry.position);
         }
+        None
     }
 
     fn dump(&self, key: &[u8]) -> Option<Bytes> {

@@ -36,6 +36,16 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     }
 }
 
+/// The numbers from 00 to 99 in decimal.
+const DIGIT_PAIRS: [[u8; 2]; 100] = {
+    let (mut pairs, mut number) = ([[0; 2]; 100], 0);
+    while number < 100 {
+        pairs[number as usize] = [b'0' + number / 10, b'0' + number % 10];
+        number += 1;
+    }
+    pairs
+};
+
 /// An integer's decimal digits on the stack.
 #[derive(Clone, Copy, Debug)]
 pub struct IntegerText {
@@ -60,14 +70,16 @@ impl IntegerText {
     pub fn unsigned(mut value: u64) -> Self {
         let mut bytes = [0; INTEGER_CHARS_MAX];
         let mut start = bytes.len();
+        // Each division waits for the previous one, so one division yields two digits.
         loop {
-            start -= 1;
-            bytes[start] = b'0' + (value % 10) as u8;
-            value /= 10;
-            if value == 0 {
+            start -= 2;
+            bytes[start..start + 2].copy_from_slice(&DIGIT_PAIRS[(value % 100) as usize]);
+            if value < 100 {
                 break;
             }
+            value /= 100;
         }
+        start += usize::from(value < 10);
         Self { bytes, start: start as u8 }
     }
 
@@ -97,18 +109,26 @@ pub fn push_integer(to: &mut Vec<u8>, value: i64) {
 /// Appends `value` with the fewest digits that round-trip, in Redis 7.2's notation: integers up to 2^62 in
 /// full, and an exponent only where the plain form would be long.
 pub fn push_double(to: &mut Vec<u8>, value: f64) {
-    const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
-    if value.is_nan() {
+    if let Some(integer) = as_integer(value) {
+        push_integer(to, integer);
+    } else if value.is_nan() {
         to.extend_from_slice(b"nan");
     } else if value.is_infinite() {
         to.extend_from_slice(if value > 0.0 { b"inf" } else { b"-inf" });
     } else if value == 0.0 {
-        to.extend_from_slice(if value.is_sign_negative() { b"-0" } else { b"0" });
-    } else if value.abs() <= WHOLE_MAX && (value as i64) as f64 == value {
-        push_integer(to, value as i64);
+        to.extend_from_slice(b"-0");
     } else {
         push_fraction(to, value);
     }
+}
+
+/// The integer whose text [`push_double`] writes for `value`, if there is one.
+#[inline]
+pub(crate) fn as_integer(value: f64) -> Option<i64> {
+    const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
+    // The bits are compared, so that negative zero isn't an integer.
+    let integer = value as i64;
+    (value.abs() <= WHOLE_MAX && (integer as f64).to_bits() == value.to_bits()).then_some(integer)
 }
 
 /// The part of [`push_double`] for finite numbers that aren't plain integers.
@@ -249,7 +269,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn integers_round_trip(value: i64) {
+        fn integers_round_trip(bits: i64, shift in 0..64) {
+            let value: i64 = bits >> shift;
             let text = IntegerText::new(value);
             prop_assert_eq!(text.as_str(), alloc::format!("{value}"));
             prop_assert_eq!(parse_integer(text.as_bytes()), Some(value));

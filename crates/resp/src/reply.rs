@@ -2,7 +2,7 @@
 //! Redis does, so a handler needs only one code path.
 
 use crate::Frame;
-use crate::number::{push_double, push_integer};
+use crate::number::{IntegerText, as_integer, push_double, push_integer};
 use alloc::string::String;
 use alloc::vec::Vec;
 use base::meter::Meter;
@@ -105,13 +105,9 @@ impl<'a> Writer<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, value: &[u8]) {
-        if !self.charge(value.len()) {
-            return;
+        if self.charge(value.len()) {
+            self.push_bulk(value);
         }
-        self.to.reserve(value.len() + FRAMING_BYTES);
-        self.header(b'$', value.len() as i64);
-        self.to.extend_from_slice(value);
-        self.to.extend_from_slice(b"\r\n");
     }
 
     /// A bulk string of `length` bytes, which come as several slices.
@@ -190,6 +186,9 @@ impl<'a> Writer<'a> {
                 self.to.push(b',');
                 push_double(self.to, value);
                 self.to.extend_from_slice(b"\r\n");
+            }
+            Protocol::Resp2 if let Some(integer) = as_integer(value) => {
+                self.push_bulk(IntegerText::new(integer).as_bytes());
             }
             Protocol::Resp2 => {
                 let start = self.to.len();
@@ -280,6 +279,15 @@ impl<'a> Writer<'a> {
     #[inline]
     fn charge(&self, bytes: usize) -> bool {
         self.meter.charge_work(bytes + FRAMING_BYTES).is_ok()
+    }
+
+    /// Appends a bulk string that is already charged.
+    #[inline(always)]
+    fn push_bulk(&mut self, value: &[u8]) {
+        self.to.reserve(value.len() + FRAMING_BYTES);
+        self.header(b'$', value.len() as i64);
+        self.to.extend_from_slice(value);
+        self.to.extend_from_slice(b"\r\n");
     }
 
     /// An element that consists of its header.

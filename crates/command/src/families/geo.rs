@@ -73,10 +73,10 @@ fn fixed_point(value: f64, decimals: usize) -> SmallVec<u8, 32> {
     if value.is_sign_negative() {
         text.push(b'-');
     }
-    text.extend_from_slice(IntegerText::unsigned(units / unit).as_bytes());
+    text.extend(IntegerText::unsigned(units / unit).as_bytes());
     text.push(b'.');
     // Adding the unit keeps the fraction's leading zeros.
-    text.extend_from_slice(&IntegerText::unsigned(unit + units % unit).as_bytes()[1..]);
+    text.extend(&IntegerText::unsigned(unit + units % unit).as_bytes()[1..]);
     text
 }
 

@@ -1,7 +1,8 @@
 //! HyperLogLog commands. Values are strings in Redis's encoding, so they can move between Redis and Sihai.
 //!
 //! Unlike in Redis, PFCOUNT is read-only: it never caches its result in the string. A cached cardinality in
-//! an imported string is trusted until the next change. Recent counts are cached outside the data, in `cache`.
+//! an imported string is trusted until the next change. Recent counts are cached outside the data, in
+//! `cache`.
 
 use crate::args::is;
 use crate::charges::contiguous;

@@ -1,5 +1,5 @@
-//! LCS: the longest common subsequence of two strings. The textbook dynamic program is computed for 64 cells at
-//! once: Heikki Hyyrö, "Bit-parallel LCS-length computation revisited" (2004).
+//! LCS: the longest common subsequence of two strings. The textbook dynamic program is computed for 64 cells
+//! at once: Heikki Hyyrö, "Bit-parallel LCS-length computation revisited" (2004).
 
 use crate::args::{integer, is};
 use crate::charges::contiguous;
@@ -98,8 +98,8 @@ fn lcs(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The LCS length for every pair of prefixes, as differences. There is a row for each prefix of `a`, with a bit
-/// for each byte of `b`. The bit is clear if appending that byte to the prefix of `b` lengthens the LCS.
+/// The LCS length for every pair of prefixes, as differences. There is a row for each prefix of `a`, with a
+/// bit for each byte of `b`. The bit is clear if appending that byte to the prefix of `b` lengthens the LCS.
 struct Table {
     row_words: usize,
     rows: Vec<u64>,
@@ -117,7 +117,8 @@ impl Table {
     fn new(a: &[u8], b: &[u8], meter: Meter<'_>) -> Result<Self, Error> {
         const TOO_LARGE: Error =
             Error::Other("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
-        // The limit and the charge count four bytes for each cell, as Redis needs. They decide how logs replay.
+        // The limit and the charge count four bytes for each cell, as Redis needs. They decide how logs
+        // replay.
         let cells = (a.len() + 1).checked_mul(b.len() + 1).ok_or(TOO_LARGE)?;
         if cells > STRING_BYTES_MAX / size_of::<u32>() {
             return Err(TOO_LARGE);
@@ -149,7 +150,8 @@ impl Table {
         Ok(Self { row_words, rows })
     }
 
-    /// Whether the LCS of the prefixes with these lengths is shorter without the last byte of the prefix of `b`.
+    /// Whether the LCS of the prefixes with these lengths is shorter without the last byte of the prefix of
+    /// `b`.
     fn needs_last_of_b(&self, in_a: usize, in_b: usize) -> bool {
         self.rows[in_a * self.row_words + (in_b - 1) / 64] >> ((in_b - 1) % 64) & 1 == 0
     }

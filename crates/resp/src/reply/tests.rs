@@ -35,6 +35,8 @@ fn values_are_encoded_per_protocol_version() {
             "$20\r\n-1.234567890123e-300\r\n",
             ",-1.234567890123e-300\r\n",
         ),
+        (|w| w.double(-120.0), "$4\r\n-120\r\n", ",-120\r\n"),
+        (|w| w.double(-0.0), "$2\r\n-0\r\n", ",-0\r\n"),
         (|w| w.double(f64::INFINITY), "$3\r\ninf\r\n", ",inf\r\n"),
         (|w| w.bool(true), ":1\r\n", "#t\r\n"),
         (|w| w.bool(false), ":0\r\n", "#f\r\n"),

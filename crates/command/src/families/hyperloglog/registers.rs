@@ -44,27 +44,27 @@ pub(super) fn raise_packed(packed: &mut [u8], registers: &Registers) {
     }
 }
 
-/// The number of registers with each value. The values lie close together, so one pass of vector comparisons
-/// for each value is faster than one pass that increments a counter for each register.
-#[multiversion(targets = "simd")]
+/// The number of registers with each value. Few values occur, and they are small, so one pass of vector
+/// comparisons for each value is faster than one pass that increments a counter for each register.
 pub(super) fn histogram(registers: &Registers) -> [u32; 64] {
+    let mut uncounted = REGISTERS as u32;
+    std::array::from_fn(|value| {
+        let count = if uncounted > 0 { count_equal(registers, value as u8) } else { 0 };
+        uncounted -= count;
+        count
+    })
+}
+
+/// The number of registers that have `value`.
+#[multiversion(targets = "simd")]
+fn count_equal(registers: &Registers, value: u8) -> u32 {
     /// With this many columns, the count of a column fits a byte.
     const COLUMNS: usize = 128;
-    let (mut lowest, mut highest) = (u8::MAX, 0);
-    for value in registers {
-        (lowest, highest) = (lowest.min(*value), highest.max(*value));
-    }
-    let mut histogram = [0; 64];
-    for value in lowest..highest + 1 {
-        let mut counts = [0u8; COLUMNS];
-        for row in registers.as_chunks::<COLUMNS>().0 {
-            for column in 0..COLUMNS {
-                counts[column] += u8::from(row[column] == value);
-            }
-        }
-        for count in counts {
-            histogram[usize::from(value)] += u32::from(count);
+    let mut counts = [0u8; COLUMNS];
+    for row in registers.as_chunks::<COLUMNS>().0 {
+        for column in 0..COLUMNS {
+            counts[column] += u8::from(row[column] == value);
         }
     }
-    histogram
+    counts.iter().map(|count| u32::from(*count)).sum()
 }

@@ -113,7 +113,7 @@ fn pfcount(c: &mut Context<'_>) -> Result<(), Error> {
         keys => {
             let mut registers = ZERO_REGISTERS;
             union(c, keys, &mut registers)?;
-            estimate::cardinality(&registers)
+            estimate::cardinality(&registers::histogram(&registers))
         }
     };
     c.reply.count(count);
@@ -192,7 +192,7 @@ pub fn self_test() -> Result<(), String> {
                     "TESTFAILED registers of the {name} form differ after {number} elements"
                 ));
             }
-            let estimate = estimate::cardinality(&registers);
+            let estimate = estimate::cardinality(&sketch.histogram().map_err(failed)?);
             let error = estimate.abs_diff(number) as f64;
             let bound = 4.0 * 1.04 / (REGISTERS as f64).sqrt() * number as f64;
             if error > bound.max(0.5) {

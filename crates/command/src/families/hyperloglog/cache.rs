@@ -22,7 +22,7 @@ static CACHE: [Mutex<Entry>; ENTRIES] =
 
 /// The estimated cardinality of `sketch`. Its key only selects the cache's entry.
 pub(super) fn cardinality(key: &[u8], sketch: &Sketch<'_>) -> Result<u64, Error> {
-    let count = || sketch.registers().map(|registers| estimate::cardinality(&registers));
+    let count = || sketch.histogram().map(|histogram| estimate::cardinality(&histogram));
     let (entry, bytes) = (&CACHE[XxHash3_64::oneshot(key) as usize % ENTRIES], sketch.bytes());
     // A thread never waits for an entry that another thread is using.
     let Some(mut entry) = entry.try_lock().ok().filter(|_| bytes.len() <= DENSE_BYTES) else {

@@ -21,7 +21,7 @@
 //! of a run, and is dense from then on. Runs are split and merged exactly as in Redis, so equal histories
 //! give equal bytes.
 
-use super::registers::{self, INDEX_BITS, PACKED_BYTES, REGISTERS, Registers, ZERO_REGISTERS};
+use super::registers::{self, Histogram, INDEX_BITS, PACKED_BYTES, REGISTERS, Registers, ZERO_REGISTERS};
 use crate::error::Error;
 use std::borrow::Cow;
 
@@ -169,18 +169,36 @@ impl<'a> Sketch<'a> {
 
     /// Raises each of `all` to the value of this sketch's register, if that value is higher.
     pub(super) fn merge_into(&self, all: &mut Registers) -> Result<(), Error> {
-        let bytes = &self.0[HEADER_BYTES..];
         if self.is_dense() {
-            registers::raise_unpacked(all, bytes);
+            registers::raise_unpacked(all, &self.0[HEADER_BYTES..]);
             return Ok(());
         }
-        let (mut at, mut first) = (0, 0);
+        self.for_each_run(|first, run| {
+            if run.value > 0 {
+                all[first..][..run.length].iter_mut().for_each(|value| *value = run.value.max(*value));
+            }
+        })
+    }
+
+    /// The number of registers with each value.
+    pub(super) fn histogram(&self) -> Result<Histogram, Error> {
+        if self.is_dense() {
+            return Ok(registers::histogram(&self.registers()?));
+        }
+        let mut histogram = [0; _];
+        self.for_each_run(|_, run| histogram[usize::from(run.value)] += run.length as u32)?;
+        Ok(histogram)
+    }
+
+    /// Visits each run of a sparse sketch with its first register. Fails unless the runs cover all registers.
+    fn for_each_run(&self, mut visit: impl FnMut(usize, Run)) -> Result<(), Error> {
+        let (bytes, mut at, mut first) = (self.bytes(), HEADER_BYTES, 0);
         while at < bytes.len() {
             let (run, run_bytes) = Run::read(&bytes[at..]);
-            let registers = all.get_mut(first..first + run.length).ok_or(CORRUPT)?;
-            if run.value > 0 {
-                registers.iter_mut().take(VALUES_MAX).for_each(|value| *value = run.value.max(*value));
+            if first + run.length > REGISTERS {
+                return Err(CORRUPT);
             }
+            visit(first, run);
             first += run.length;
             at += run_bytes;
         }

@@ -2,13 +2,12 @@
 //! "New cardinality estimation algorithms for HyperLogLog sketches" (arXiv:1702.01284), algorithm 6.
 
 use super::encoding::HASH_BITS;
-use super::registers::{self, REGISTERS, Registers};
+use super::registers::{Histogram, REGISTERS};
 
 /// The constant of the estimator for any number of registers: 1/(2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
-pub(super) fn cardinality(registers: &Registers) -> u64 {
-    let histogram = registers::histogram(registers);
+pub(super) fn cardinality(histogram: &Histogram) -> u64 {
     let all = REGISTERS as f64;
     let mut z = all * tau((all - f64::from(histogram[HASH_BITS + 1])) / all);
     for count in histogram[1..=HASH_BITS].iter().rev() {

@@ -15,6 +15,9 @@ pub(super) const PACKED_BYTES: usize = REGISTERS / 4 * 3;
 pub(super) type Registers = [u8; REGISTERS];
 pub(super) const ZERO_REGISTERS: Registers = [0; REGISTERS];
 
+/// The number of registers with each value.
+pub(super) type Histogram = [u32; 64];
+
 /// The maximum of each of four packed registers and the corresponding one of `values`.
 #[inline(always)]
 fn maxima(packed: &[u8; 3], values: &[u8; 4]) -> [u8; 4] {
@@ -46,7 +49,7 @@ pub(super) fn raise_packed(packed: &mut [u8], registers: &Registers) {
 
 /// The number of registers with each value. Few values occur, and they are small, so one pass of vector
 /// comparisons for each value is faster than one pass that increments a counter for each register.
-pub(super) fn histogram(registers: &Registers) -> [u32; 64] {
+pub(super) fn histogram(registers: &Registers) -> Histogram {
     let mut uncounted = REGISTERS as u32;
     std::array::from_fn(|value| {
         let count = if uncounted > 0 { count_equal(registers, value as u8) } else { 0 };

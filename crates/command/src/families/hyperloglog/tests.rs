@@ -43,7 +43,9 @@ proptest! {
 
     #[test]
     fn histogram_counts_each_value(lowest in 0..64u8, raises in raises()) {
-        let values = sketch_of(&raises).1.map(|value| value.max(lowest));
+        let (sketch, values) = sketch_of(&raises);
+        prop_assert_eq!(sketch.histogram().unwrap(), registers::histogram(&values));
+        let values = values.map(|value| value.max(lowest));
         let mut model = [0; 64];
         values.iter().for_each(|value| model[usize::from(*value)] += 1);
         prop_assert_eq!(registers::histogram(&values), model);

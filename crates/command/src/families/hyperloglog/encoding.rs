@@ -217,7 +217,11 @@ impl<'a> Sketch<'a> {
     /// Raises all registers to `values`. The bytes are the same as after `raise` for each register in order.
     pub(super) fn raise_all(&mut self, values: &Registers) -> Result<(), Error> {
         let mut cursor = RunCursor::START;
-        let mut rest = values.iter().enumerate().filter(|(_, value)| **value > 0);
+        // Most registers of a sparse sketch are zero, so zeros are skipped in blocks.
+        let blocks =
+            (0..).step_by(16).zip(values.as_chunks::<16>().0).filter(|(_, block)| **block != [0; 16]);
+        let mut rest =
+            blocks.flat_map(|(first, block)| (first..).zip(block)).filter(|(_, value)| **value > 0);
         while !self.is_dense() {
             let Some((register, value)) = rest.next() else { return Ok(()) };
             self.raise_sparse(&mut cursor, register, *value)?;

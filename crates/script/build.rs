@@ -16,7 +16,7 @@ fn main() {
     let lua = lua_src::Build::new().debug(false).opt_level("2").build(lua_src::Lua51);
     println!("cargo::rustc-link-search=native={}", lua.lib_dir().display());
     for library in lua.libs() {
-        // Its user, `mlua`, follows this crate on the linker's command line.
+        // Its other user, `mlua-sys`, follows this crate on the linker's command line.
         println!("cargo::rustc-link-lib=static:+whole-archive={library}");
     }
 }

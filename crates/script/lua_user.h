@@ -1,5 +1,5 @@
 /*
- * Two changes to Lua 5.1 for which it has no setting. Every file of Lua includes this one as LUA_USER_H (see
+ * Three changes to Lua 5.1 for which it has no setting. Every file of Lua includes this one as LUA_USER_H (see
  * build.rs), so they are made by macros, without a copy of Lua. Each has a test in this crate.
  */
 
@@ -50,5 +50,30 @@
 /* Only concatenation uses it in these files. */
 #undef memcpy
 #define memcpy(to, from, bytes) (SIHAI_CHARGE((bytes) / 64), memcpy(to, from, bytes))
+
+#endif
+
+/*
+ * The text of an integer. Scripts concatenate ids and times all the time, and `sprintf` takes longer for one
+ * than a whole command takes. This writes the integers that "%.14g" shows in full, and leaves the rest to it.
+ */
+#ifdef lvm_c
+
+static void sihai_number_text(char *text, double number) {
+    long long rest = number > -1e14 && number < 1e14 ? (long long)number : 0;
+    if (rest == 0 || rest != number) {
+        lua_number2str(text, number);
+        return;
+    }
+    if (rest < 0) {
+        *text++ = '-';
+        rest = -rest;
+    }
+    for (long long digits = rest; digits > 0; digits /= 10) text++;
+    for (*text = 0; rest > 0; rest /= 10) *--text = (char)('0' + rest % 10);
+}
+
+#undef lua_number2str
+#define lua_number2str sihai_number_text
 
 #endif

@@ -4,19 +4,27 @@
 //! through `to_script_value`, so a script sees the value that Redis would have raised: a message with its
 //! location, or a table with `err`. A stop can't be caught.
 
-use crate::limits::StopReason;
-use mlua::{Error, Lua, Table, Value};
+use crate::limits::{Meter, StopReason};
+use crate::lua::{Lua, Root, Table, Value};
+use std::ffi::CStr;
 use std::fmt;
+
+/// The error of every function that works on Lua values. It is boxed to keep results small.
+pub(crate) type Error = Box<ScriptError>;
+
+/// The result of every function that works on Lua values.
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// An error raised by a function written in Rust.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptError {
     /// A message, prefixed with its location.
     Text(Vec<u8>),
+    /// A message that gets its location when the library function returns.
+    Unlocated(Vec<u8>),
     /// An error reply without the `-`. Scripts see it as a table with `err`.
     Reply(Vec<u8>),
-    /// A value raised by Lua code and propagated through Rust. The value itself is in
-    /// `ExecutionState::stashed_error`.
+    /// A value raised by Lua code and propagated through Rust. The value itself is in `Root::STASH`.
     Stashed,
     /// The execution must stop.
     Stop(StopReason),
@@ -25,79 +33,53 @@ pub(crate) enum ScriptError {
 impl fmt::Display for ScriptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Text(text) | Self::Reply(text) => f.write_str(&String::from_utf8_lossy(text)),
+            Self::Text(text) | Self::Unlocated(text) | Self::Reply(text) => {
+                f.write_str(&String::from_utf8_lossy(text))
+            }
             Self::Stashed => f.write_str("a script's own error"),
             Self::Stop(reason) => write!(f, "the run was stopped: {reason:?}"),
         }
     }
 }
 
-impl std::error::Error for ScriptError {}
-
-impl From<ScriptError> for Error {
-    fn from(fault: ScriptError) -> Self {
-        Error::external(fault)
-    }
-}
-
-impl ScriptError {
-    /// Finds the `ScriptError` wrapped in an mlua error, if any.
-    pub fn find_in(error: &Error) -> Option<&Self> {
-        match error {
-            Error::CallbackError { cause, .. } | Error::WithContext { cause, .. } => Self::find_in(cause),
-            Error::BadArgument { cause, .. } => Self::find_in(cause),
-            Error::ExternalError(error) => error.downcast_ref(),
-            _ => None,
-        }
-    }
-}
-
 /// The error that stops the execution.
+#[cold]
 pub(crate) fn stop(reason: StopReason) -> Error {
     ScriptError::Stop(reason).into()
 }
 
-/// True if a Lua allocation failed.
-pub(crate) fn is_memory(error: &Error) -> bool {
-    match error {
-        Error::CallbackError { cause, .. } | Error::WithContext { cause, .. } => is_memory(cause),
-        Error::MemoryError(_) => true,
-        _ => false,
-    }
-}
-
 /// The error value that Lua raises when an allocation fails.
-pub(crate) const OUT_OF_MEMORY: &[u8] = b"not enough memory";
+const OUT_OF_MEMORY: &[u8] = b"not enough memory";
 
 /// Error messages of library functions are truncated to this length. They may quote a script's string, and
-/// live outside Lua's heap until they are collected.
+/// live outside Lua's heap.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The chunk name of the prelude.
-pub(crate) const PRELUDE: &str = "=prelude";
+pub(crate) const PRELUDE: &CStr = c"=prelude";
 
-/// An error prefixed with the location of the calling Lua code.
-pub(crate) fn raise(lua: &Lua, text: impl AsRef<[u8]>) -> Error {
-    let mut message = caller_location(lua);
-    message.extend(text.as_ref().iter().take(MESSAGE_BYTES_MAX));
-    ScriptError::Text(message).into()
+/// An error of a library function, which will be prefixed with the location of the calling Lua code.
+#[cold]
+pub(crate) fn raise(text: impl AsRef<[u8]>) -> Error {
+    ScriptError::Unlocated(text.as_ref().iter().take(MESSAGE_BYTES_MAX).copied().collect()).into()
 }
 
-/// The caller's location, as Lua prefixes it to errors; empty if the caller has no line numbers. The
-/// prelude's functions replace C functions, so their frame is skipped.
-fn caller_location(lua: &Lua) -> Vec<u8> {
-    let is_prelude = lua.inspect_stack(1, |debug| debug.source().source.as_deref() == Some(PRELUDE));
-    let location = lua.inspect_stack(if is_prelude == Some(true) { 2 } else { 1 }, |debug| {
-        let line = debug.current_line()?;
-        Some(format!("{}:{line}: ", debug.source().short_src?))
-    });
-    location.flatten().unwrap_or_default().into_bytes()
+/// Prefixes an error from [`raise`] with the caller's location, as Lua does, if the caller has line numbers.
+/// The prelude's functions replace C functions, so their frame is skipped.
+#[cold]
+pub(crate) fn locate(lua: &Lua<'_>, error: Error) -> Error {
+    let ScriptError::Unlocated(text) = &*error else { return error };
+    let caller = lua.activation(1).filter(|caller| caller.source != PRELUDE.to_bytes());
+    let location = caller
+        .or_else(|| lua.activation(2))
+        .and_then(|caller| Some(format!("{}:{}: ", caller.short_source, caller.line?)));
+    ScriptError::Text([location.unwrap_or_default().as_bytes(), text].concat()).into()
 }
 
 /// An error table, as `redis.error_reply` and `redis.pcall` return it.
-pub(crate) fn error_table(lua: &Lua, reply: &[u8]) -> mlua::Result<Table> {
-    let table = lua.create_table_with_capacity(0, 3)?;
-    table.raw_set("err", lua.create_string(reply)?)?;
+pub(crate) fn error_table<'l>(lua: &'l Lua<'_>, reply: &[u8]) -> Result<Table<'l>> {
+    let table = lua.new_table(0, 3)?;
+    table.set(lua, "err", reply)?;
     Ok(table)
 }
 
@@ -116,34 +98,32 @@ pub(crate) fn error_reply(message: &[u8]) -> Vec<u8> {
     [code, b" ", &text[first..last]].concat()
 }
 
-/// Converts a caught error to the value that the script sees. Returns `Err` if the execution must stop
-/// instead.
-pub(crate) fn to_script_value(
-    lua: &Lua,
-    stash: &mut Option<Value>,
-    value: Value,
-) -> Result<mlua::Result<Value>, StopReason> {
-    match &value {
+/// The error for a value that a call from Rust has raised. Returning the error raises that value again.
+pub(crate) fn rethrow(lua: &Lua<'_>, raised: Value<'_>) -> Error {
+    match raised {
+        // A catcher that has taken the error passes it on only if the meter has stopped, with its own reason.
+        Value::RustError => lua.take_error().unwrap_or_else(|| stop(StopReason::Killed)),
         // `coroutine.wrap` prefixes a location, so compare the suffix.
-        Value::String(text) if text.as_bytes().ends_with(OUT_OF_MEMORY) => return Err(StopReason::Memory),
-        Value::Error(error) => match ScriptError::find_in(error) {
-            Some(ScriptError::Stop(reason)) => return Err(*reason),
-            Some(ScriptError::Text(text)) => return Ok(lua.create_string(text).map(Value::String)),
-            Some(ScriptError::Reply(reply)) => return Ok(error_table(lua, reply).map(Value::Table)),
-            Some(ScriptError::Stashed) => return Ok(Ok(stash.take().unwrap_or(Value::Nil))),
-            None if is_memory(error) => return Err(StopReason::Memory),
-            None => return Ok(lua.create_string(innermost(error)).map(Value::String)),
-        },
-        _ => {}
+        Value::String(text) if text.as_bytes().ends_with(OUT_OF_MEMORY) => stop(StopReason::Memory),
+        _ => lua.set_root(Root::STASH, raised).err().unwrap_or_else(|| ScriptError::Stashed.into()),
     }
-    Ok(Ok(value))
 }
 
-/// The innermost message of an mlua error, without the traceback.
-fn innermost(error: &Error) -> String {
-    match error {
-        Error::CallbackError { cause, .. } => innermost(cause),
-        Error::RuntimeError(text) => text.lines().next().unwrap_or_default().to_string(),
-        error => error.to_string(),
-    }
+/// Converts a caught error to the value that the script sees. If the execution must stop instead, this stops
+/// the meter, which doesn't know of a failed allocation.
+pub(crate) fn to_script_value<'l>(
+    lua: &'l Lua<'_>,
+    meter: &Meter,
+    raised: Value<'l>,
+) -> Result<Value<'l>, StopReason> {
+    let visible = match *rethrow(lua, raised) {
+        ScriptError::Stop(reason) => return Err(meter.stop(reason)),
+        ScriptError::Text(text) | ScriptError::Unlocated(text) => lua.string(&text),
+        ScriptError::Reply(reply) => error_table(lua, &reply).map(Value::Table),
+        ScriptError::Stashed => {
+            let value = lua.get(Root::STASH);
+            lua.set_root(Root::STASH, false).map(|()| value)
+        }
+    };
+    visible.map_err(|_| meter.stop(StopReason::Memory))
 }

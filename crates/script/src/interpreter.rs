@@ -3,15 +3,18 @@
 //! `eval` runs a script and `fcall` a function; `check` and `load` validate a script or a library. The state
 //! outlives an execution, even a stopped one, unless the execution left it modified or large.
 
+use crate::callbacks::Snapshot;
 use crate::convert::ReplyEncoder;
-use crate::error::{ScriptError, error_reply, is_memory, stop, to_script_value};
+use crate::error::{Error, Result, ScriptError, error_reply, rethrow, stop, to_script_value};
 use crate::handler::error_of;
 use crate::header::Header;
 use crate::host::Host;
 use crate::library::Library;
 use crate::limits::{
-    BYTES_PER_INSTRUCTION, COMPILED_MAX, LOAD_INSTRUCTIONS_MAX, Limits, Meter, SOURCE_BYTES_MAX, StopReason,
+    BYTES_PER_INSTRUCTION, COMPILED_MAX, HOOK_INTERVAL, LOAD_INSTRUCTIONS_MAX, Limits, Meter,
+    SOURCE_BYTES_MAX, StopReason,
 };
+use crate::lua::{Lua, Root, State, Value};
 use crate::partial::PARTIAL_TAG;
 use crate::redis::{ExecutionState, Loading, rand48_state};
 use crate::sandbox::Sandbox;
@@ -19,10 +22,9 @@ use crate::sha::Sha;
 use crate::source::Source;
 use crate::stdlib::msgpack;
 use bytes::Bytes;
-use mlua::chunk::ChunkMode;
-use mlua::{Error, Function, Lua, Table, Value};
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::CStr;
 use std::fmt::Display;
 use std::rc::Rc;
 
@@ -73,15 +75,32 @@ pub enum Outcome {
 pub struct Interpreter<H: Host + 'static> {
     meter: Rc<Meter>,
     execution: Rc<ExecutionState<H>>,
-    sandbox: Option<Rc<Sandbox>>,
+    /// The Lua state, which is created on demand.
+    runtime: Option<Runtime>,
+}
+
+/// A Lua state, with the script API and the code that it has compiled.
+#[derive(Debug)]
+struct Runtime {
+    state: State,
+    sandbox: Sandbox,
     compiled: CompileCache,
 }
 
 /// The scripts and libraries compiled in a Lua state. When the cache is full, the oldest entry is evicted.
 #[derive(Debug, Default)]
 struct CompileCache {
-    functions: BTreeMap<(Kind, Sha), Function>,
+    entries: BTreeMap<(Kind, Sha), Compiled>,
     order: VecDeque<(Kind, Sha)>,
+}
+
+/// An entry of the cache. A new entry reuses the roots of the entry that it evicts.
+#[derive(Clone, Copy, Debug)]
+struct Compiled {
+    code: Root,
+    /// A map from the names of a library's functions to their snapshots. A function whose callback can't be
+    /// reused has `false`, and a function that was never called has no entry.
+    snapshots: Root,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,10 +111,10 @@ enum Kind {
 
 impl Kind {
     /// The chunk name, which appears in error locations.
-    fn source(self) -> &'static str {
+    fn source(self) -> &'static CStr {
         match self {
-            Kind::Script => "@user_script",
-            Kind::Library => "@user_function",
+            Kind::Script => c"@user_script",
+            Kind::Library => c"@user_function",
         }
     }
 }
@@ -114,9 +133,8 @@ enum Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        match ScriptError::find_in(&error) {
-            Some(ScriptError::Stop(reason)) => Self::Stopped(*reason),
-            _ if is_memory(&error) => Self::Stopped(StopReason::Memory),
+        match *error {
+            ScriptError::Stop(reason) => Self::Stopped(reason),
             _ => Self::Rejected(format!("ERR the script can't be run: {error}").into_bytes()),
         }
     }
@@ -140,12 +158,7 @@ impl<H: Host + 'static> Interpreter<H> {
     }
 
     fn with_meter(meter: Meter) -> Self {
-        Self {
-            meter: Rc::new(meter),
-            execution: Rc::default(),
-            sandbox: None,
-            compiled: CompileCache::default(),
-        }
+        Self { meter: Rc::new(meter), execution: Rc::default(), runtime: None }
     }
 
     /// Checks that a script compiles within the limits, and returns its SHA-1. The error is a message for the
@@ -154,7 +167,7 @@ impl<H: Host + 'static> Interpreter<H> {
         check_length(text).map_err(failure_message)?;
         let sha = Sha::of(text);
         self.meter.begin(limits, 0);
-        let compiled = self.compile(Kind::Script, text, sha).map(|_| sha);
+        let compiled = self.prepare(Kind::Script, text, sha).map(|_| sha);
         self.clean_up();
         compiled.map_err(failure_message)
     }
@@ -162,34 +175,15 @@ impl<H: Host + 'static> Interpreter<H> {
     /// Runs a script. Returns the host too, with whatever it has recorded.
     pub fn eval(&mut self, source: &Source, call: &Call, host: H) -> (Outcome, H) {
         self.run(call, host, |this| {
-            let script = this.compile(Kind::Script, source.text(), source.sha())?;
-            let sandbox = this.begin()?;
-            let (keys, arguments) =
-                (this.list(&sandbox.lua, &call.keys)?, this.list(&sandbox.lua, &call.arguments)?);
-            let returned = sandbox.run_script(&script, keys, arguments)?;
-            this.encode(&sandbox.lua, returned, &source.sha(), call)
+            this.prepare(Kind::Script, source.text(), source.sha())?.eval(source, call)
         })
     }
 
-    /// Runs a function of a library that [`Interpreter::load`] has accepted. The library's compiled code runs
-    /// again for each call, so its variables last for one call only.
+    /// Runs a function of a library that [`Interpreter::load`] has accepted. Each call sees the library's
+    /// variables as the library's code left them, so a change of them lasts for one call only.
     pub fn fcall(&mut self, library: &Source, function: &str, call: &Call, host: H) -> (Outcome, H) {
         self.run(call, host, |this| {
-            let code = this.compile(Kind::Library, library.text(), library.sha())?;
-            let sandbox = this.begin()?;
-            let lua = &sandbox.lua;
-            let wanted = Loading::One { name: lua.create_string(function)?, callback: None };
-            let Loading::One { callback: Some(callback), .. } = this.register(&sandbox, &code, wanted)?
-            else {
-                return Err(Failure::Rejected(as_error("Function not found")));
-            };
-            let arguments = this.list(lua, &call.arguments)?;
-            let first = match &call.mode {
-                CallMode::Combine(parts) | CallMode::Merge(parts) => this.unpack_partials(lua, parts)?,
-                CallMode::Client | CallMode::Partial => this.list(lua, &call.keys)?,
-            };
-            let returned = sandbox.run_function(&callback, first, arguments)?;
-            this.encode(lua, returned, &function, call)
+            this.prepare(Kind::Library, library.text(), library.sha())?.fcall(function, call)
         })
     }
 
@@ -206,14 +200,9 @@ impl<H: Host + 'static> Interpreter<H> {
         let header = Header::of_library(text).map_err(|error| format!("ERR {error}"))?;
         self.meter.begin(&Limits { instructions: LOAD_INSTRUCTIONS_MAX, ..limits.clone() }, 0);
         self.execution.protocol.set(Protocol::Resp2);
-        let registered = self.compile(Kind::Library, text, Sha::of(text)).and_then(|code| {
-            let sandbox = self.begin()?;
-            self.register(
-                &sandbox,
-                &code,
-                Loading::All { functions: Vec::new(), names: BTreeSet::new(), bytes: 0 },
-            )
-        });
+        let all = Loading::All { functions: Vec::new(), names: BTreeSet::new(), bytes: 0 };
+        let registered =
+            self.prepare(Kind::Library, text, Sha::of(text)).and_then(|mut run| run.register(all));
         self.clean_up();
         match registered {
             Ok(Loading::All { functions, .. }) if !functions.is_empty() => {
@@ -225,59 +214,6 @@ impl<H: Host + 'static> Interpreter<H> {
             }
             Err(failure) => Err(failure_message(failure)),
         }
-    }
-
-    /// Runs a library's code, and returns `loading` with its registrations.
-    fn register(&self, sandbox: &Sandbox, code: &Function, loading: Loading) -> Result<Loading, Failure> {
-        *self.execution.loading.borrow_mut() = Some(loading);
-        let loaded = sandbox.run_library(code);
-        let loading = self.execution.loading.borrow_mut().take();
-        if let Some(reason) = self.meter.stopped() {
-            return Err(Failure::Stopped(reason));
-        }
-        match (loaded, loading) {
-            (Ok(()), Some(loading)) => Ok(loading),
-            (Ok(()), None) => Err(Failure::Rejected(as_error("No functions registered"))),
-            (Err(error), _) if is_memory(&error) => Err(Failure::Stopped(StopReason::Memory)),
-            (Err(error), _) => {
-                let message = match ScriptError::find_in(&error) {
-                    Some(ScriptError::Reply(reply)) => String::from_utf8_lossy(reply).into_owned(),
-                    Some(fault) => format!("ERR {fault}"),
-                    None => format!("ERR {}", first_line(&error)),
-                };
-                Err(Failure::Rejected(as_error(&format!("Error registering functions: {message}"))))
-            }
-        }
-    }
-
-    /// Builds a Lua array of strings.
-    fn list(&self, lua: &Lua, args: &[Bytes]) -> mlua::Result<Table> {
-        let bytes: usize = args.iter().map(Bytes::len).sum();
-        self.meter.check_size(bytes).map_err(stop)?;
-        self.meter.charge((args.len() + bytes / BYTES_PER_INSTRUCTION) as u64).map_err(stop)?;
-        self.meter.allocating(lua, args.len() + bytes, || {
-            let table = lua.create_table_with_capacity(args.len(), 0)?;
-            for (at, arg) in (1..).zip(args) {
-                table.raw_seti(at, lua.create_string(arg)?)?;
-            }
-            Ok(table)
-        })
-    }
-
-    /// Decodes partial results into a Lua array, skipping nils.
-    fn unpack_partials(&self, lua: &Lua, parts: &[Bytes]) -> Result<Table, Failure> {
-        let table = lua.create_table()?;
-        for part in parts {
-            let value = msgpack::unpack_value(
-                lua,
-                &self.meter,
-                part.strip_prefix(&[PARTIAL_TAG]).unwrap_or_default(),
-            )?;
-            if !value.is_nil() {
-                table.raw_push(value)?;
-            }
-        }
-        Ok(table)
     }
 
     /// Installs the host, runs `body`, and takes the host back.
@@ -311,95 +247,219 @@ impl<H: Host + 'static> Interpreter<H> {
         (outcome, host)
     }
 
-    /// Encodes the result of the script or function `name`, or the error that ended it.
-    fn encode(
-        &self,
-        lua: &Lua,
-        (ok, value): (bool, Value),
-        name: &dyn Display,
-        call: &Call,
-    ) -> Result<Vec<u8>, Failure> {
-        if let Some(reason) = self.meter.stopped() {
-            return Err(Failure::Stopped(reason));
-        }
-        // Lift the memory limit: no more Lua code runs, and tables are read faster without a limit.
-        lua.set_memory_limit(0)?;
-        let (mut reply, protocol) = (Vec::new(), call.protocol);
-        if ok && matches!(call.mode, CallMode::Partial | CallMode::Combine(_)) {
-            reply.push(PARTIAL_TAG);
-            msgpack::pack_value(&self.meter, &value, &mut reply)?;
-        } else if ok {
-            let encoder = ReplyEncoder { meter: &self.meter, script_protocol: self.execution.protocol.get() };
-            encoder.write(&value, &mut reply, protocol)?;
-        } else if let Err(reason) = to_script_value(lua, &mut None, value.clone()) {
-            // The meter doesn't know of an allocation that has failed, in Lua or in a callback.
-            return Err(Failure::Stopped(self.meter.stop(reason)));
-        } else {
-            let message = error_of(&value, name)?;
-            Writer::new(&mut reply, protocol).error(String::from_utf8_lossy(&message));
-        }
-        Ok(reply)
-    }
-
-    /// The compiled code of a source, from the cache if possible.
-    fn compile(&mut self, kind: Kind, text: &[u8], sha: Sha) -> Result<Function, Failure> {
+    /// Compiles a source unless it is cached, and puts the memory limit of a new run in force.
+    fn prepare(&mut self, kind: Kind, text: &[u8], sha: Sha) -> Result<Run<'_, H>, Failure> {
+        let (meter, execution) = (&self.meter, &self.execution);
         check_length(text)?;
-        self.meter.check_source(text.len()).map_err(Failure::Stopped)?;
-        if let Some(function) = self.compiled.functions.get(&(kind, sha)) {
-            return Ok(function.clone());
-        }
-        self.meter.note_compiling(text.len());
-        let sandbox = self.sandbox()?;
-        let (header, globals) = match kind {
-            Kind::Script => (Header::of_script(text), sandbox.script_globals()),
-            Kind::Library => (Header::of_library(text), sandbox.function_globals()),
+        meter.check_source(text.len()).map_err(Failure::Stopped)?;
+        let Runtime { state, sandbox, compiled } = match &mut self.runtime {
+            Some(runtime) => runtime,
+            none => {
+                let (state, sandbox) = Sandbox::new(meter, execution)?;
+                none.insert(Runtime { state, sandbox, compiled: CompileCache::default() })
+            }
         };
-        let code = &text[header.map_err(|error| Failure::Rejected(as_error(&error.0)))?.code_at..];
-        self.meter.limit_heap(&sandbox.lua)?;
-        let chunk = sandbox.lua.load(code).set_name(kind.source()).set_mode(ChunkMode::Text);
-        let function = chunk.into_function().map_err(|error| match &error {
-            error if is_memory(error) => Failure::Stopped(StopReason::Memory),
-            Error::SyntaxError { message, .. } => Failure::Rejected(match kind {
-                Kind::Script => as_error(&format!("Error compiling script (new function): {message}")),
-                Kind::Library => as_error(&format!("Error compiling function: {message}")),
-            }),
-            _ => Failure::from(error),
-        })?;
-        function.set_environment(globals.clone())?;
-        if self.compiled.order.len() >= COMPILED_MAX
-            && let Some(oldest) = self.compiled.order.pop_front()
-        {
-            self.compiled.functions.remove(&oldest);
+        let mut lua = state.enter();
+        // Chunks that are loaded during the execution get these globals too.
+        match kind {
+            Kind::Script => sandbox.use_script_globals(&lua)?,
+            Kind::Library => sandbox.use_function_globals(&lua)?,
         }
-        self.compiled.order.push_back((kind, sha));
-        self.compiled.functions.insert((kind, sha), function.clone());
-        Ok(function)
-    }
-
-    /// The Lua state, created on demand.
-    fn sandbox(&mut self) -> Result<Rc<Sandbox>, Failure> {
-        if let Some(sandbox) = &self.sandbox {
-            return Ok(Rc::clone(sandbox));
-        }
-        let sandbox = Rc::new(Sandbox::new(&self.meter, &self.execution)?);
-        Ok(Rc::clone(self.sandbox.insert(sandbox)))
-    }
-
-    /// The Lua state, with the limits of a new run in force.
-    fn begin(&mut self) -> Result<Rc<Sandbox>, Failure> {
-        let sandbox = self.sandbox()?;
-        sandbox.begin(&self.meter)?;
-        Ok(sandbox)
+        let compiled = match compiled.entries.get(&(kind, sha)) {
+            Some(entry) => *entry,
+            None => compiled.compile(&mut lua, meter, (kind, sha), text)?,
+        };
+        meter.limit_heap(&lua);
+        Ok(Run { lua, sandbox, meter, execution, compiled })
     }
 
     /// Resets the per-execution state. Discards the Lua state if the execution left it modified or large.
     fn clean_up(&mut self) {
-        *self.execution.loading.borrow_mut() = None;
-        *self.execution.stashed_error.borrow_mut() = None;
-        if self.sandbox.as_ref().is_some_and(|sandbox| !matches!(sandbox.reset(&self.meter), Ok(true))) {
-            self.compiled = CompileCache::default();
-            self.sandbox = None;
+        if let Some(Runtime { state, sandbox, .. }) = &mut self.runtime
+            && !matches!(sandbox.reset(&mut state.enter(), &self.meter), Ok(true))
+        {
+            self.runtime = None;
         }
+    }
+}
+
+impl CompileCache {
+    /// Compiles a source within the memory limit, and adds it to the cache.
+    fn compile(
+        &mut self,
+        lua: &mut Lua<'_>,
+        meter: &Meter,
+        key: (Kind, Sha),
+        text: &[u8],
+    ) -> Result<Compiled, Failure> {
+        meter.note_compiling(text.len());
+        let (header, what) = match key.0 {
+            Kind::Script => (Header::of_script(text), "script (new function)"),
+            Kind::Library => (Header::of_library(text), "function"),
+        };
+        let code = &text[header.map_err(|error| Failure::Rejected(as_error(&error.0)))?.code_at..];
+        meter.limit_heap(lua);
+        if !lua.compile(code, key.0.source())? {
+            let message = String::from_utf8_lossy(lua.pop().as_bytes().unwrap_or_default());
+            return Err(Failure::Rejected(as_error(&format!("Error compiling {what}: {message}"))));
+        }
+        lua.limit_heap(usize::MAX);
+        let oldest = if self.order.len() >= COMPILED_MAX { self.order.pop_front() } else { None };
+        let entry = match oldest.and_then(|oldest| self.entries.remove(&oldest)) {
+            Some(evicted) => evicted,
+            None => Compiled { code: lua.root(false)?, snapshots: lua.root(false)? },
+        };
+        lua.set_root(entry.code, lua.pop())?;
+        lua.set_root(entry.snapshots, lua.new_table(0, 0)?)?;
+        self.order.push_back(key);
+        self.entries.insert(key, entry);
+        Ok(entry)
+    }
+}
+
+/// One run of compiled code, under the memory limit.
+struct Run<'a, H> {
+    lua: Lua<'a>,
+    sandbox: &'a Sandbox,
+    meter: &'a Meter,
+    execution: &'a ExecutionState<H>,
+    compiled: Compiled,
+}
+
+impl<H> Run<'_, H> {
+    /// Runs a script.
+    fn eval(mut self, source: &Source, call: &Call) -> Result<Vec<u8>, Failure> {
+        let lua = &self.lua;
+        self.sandbox.set_variables(lua, self.list(&call.keys)?, self.list(&call.arguments)?)?;
+        self.sandbox.push_handler(lua)?;
+        lua.push(lua.get(self.compiled.code))?;
+        self.finish(1, &source.sha(), call)
+    }
+
+    /// Runs a function of a library.
+    fn fcall(mut self, function: &str, call: &Call) -> Result<Vec<u8>, Failure> {
+        // The stack holds the function's name, its snapshot or `false`, the error handler and the callback.
+        self.lua.push(function)?;
+        self.push_snapshot(function)?;
+        let lua = &self.lua;
+        self.sandbox.push_handler(lua)?;
+        lua.push(lua.get(self.sandbox.callback))?;
+        let arguments = self.list(&call.arguments)?;
+        lua.push(match &call.mode {
+            CallMode::Combine(parts) | CallMode::Merge(parts) => self.unpack_partials(parts)?,
+            CallMode::Client | CallMode::Partial => self.list(&call.keys)?,
+        })?;
+        lua.push(arguments)?;
+        // The callback counts as changed until the comparison below says otherwise.
+        lua.table(self.compiled.snapshots).set(lua, lua.pushed(0), false)?;
+        let reply = self.finish(3, &function, call);
+        let lua = &self.lua;
+        if let Value::Table(snapshot) = lua.pushed(1)
+            && Snapshot(snapshot).is_current(lua)?
+        {
+            lua.table(self.compiled.snapshots).set(lua, lua.pushed(0), snapshot)?;
+        }
+        reply
+    }
+
+    /// Puts a function's callback in its root, and pushes its snapshot, or `false` if it can't be reused. Runs
+    /// the library unless there is a snapshot already. Either way, the library's instructions are charged.
+    fn push_snapshot(&mut self, function: &str) -> Result<(), Failure> {
+        let (lua, root) = (&self.lua, self.sandbox.callback);
+        let known = lua.table(self.compiled.snapshots).get(lua, lua.pushed(0));
+        if let Value::Table(snapshot) = known {
+            self.meter.charge(Snapshot(snapshot).instructions(lua)).map_err(stop)?;
+            lua.set_root(root, Snapshot(snapshot).callback(lua))?;
+            return Ok(lua.push(snapshot)?);
+        }
+        let is_first_call = known.is_nil();
+        self.execution.has_logged.set(false);
+        self.register(Loading::One { name: function.into(), callback: root })?;
+        let lua = &self.lua;
+        let Value::Function(callback) = lua.get(root) else {
+            return Err(Failure::Rejected(as_error("Function not found")));
+        };
+        // A library that logs must do so for each call.
+        let snapshot = if is_first_call && !self.execution.has_logged.get() {
+            Snapshot::take(lua, callback, self.meter.spent(), |table| self.sandbox.is_read_only(lua, table))?
+        } else {
+            None
+        };
+        Ok(lua.push(snapshot.map_or(Value::Boolean(false), |snapshot| Value::Table(snapshot.0)))?)
+    }
+
+    /// Runs a library's code, and returns `loading` with its registrations.
+    fn register(&mut self, loading: Loading) -> Result<Loading, Failure> {
+        self.execution.loading.replace(Some(loading));
+        let has_succeeded = self.sandbox.run_library(&mut self.lua, self.compiled.code);
+        let loading = self.execution.loading.take().expect("only this function removes the registrations");
+        if let Some(reason) = self.meter.stopped() {
+            return Err(Failure::Stopped(reason));
+        }
+        if has_succeeded? {
+            return Ok(loading);
+        }
+        let raised = self.lua.pop();
+        let message = match (*rethrow(&self.lua, raised), raised.as_bytes()) {
+            (ScriptError::Stop(reason), _) => return Err(Failure::Stopped(reason)),
+            (ScriptError::Reply(reply), _) => String::from_utf8_lossy(&reply).into_owned(),
+            (_, Some(text)) => {
+                format!("ERR {}", String::from_utf8_lossy(text).lines().next().unwrap_or_default())
+            }
+            (error, None) => format!("ERR {error}"),
+        };
+        Err(Failure::Rejected(as_error(&format!("Error registering functions: {message}"))))
+    }
+
+    /// Builds a Lua array of strings.
+    fn list(&self, args: &[Bytes]) -> Result<Value<'_>> {
+        let bytes: usize = args.iter().map(Bytes::len).sum();
+        self.meter.check_size(bytes).map_err(stop)?;
+        self.meter.charge((args.len() + bytes / BYTES_PER_INSTRUCTION) as u64).map_err(stop)?;
+        let table = self.lua.new_table(args.len(), 0)?;
+        for (at, arg) in (1..).zip(args) {
+            table.set_at(&self.lua, at, &arg[..])?;
+        }
+        Ok(Value::Table(table))
+    }
+
+    /// Decodes partial results into a Lua array, skipping nils.
+    fn unpack_partials(&self, parts: &[Bytes]) -> Result<Value<'_>> {
+        let (lua, table) = (&self.lua, self.lua.new_table(0, 0)?);
+        for part in parts {
+            let packed = part.strip_prefix(&[PARTIAL_TAG]).unwrap_or_default();
+            let value = msgpack::unpack_value(lua, self.meter, packed)?;
+            if !value.is_nil() {
+                table.set_at(lua, table.len() + 1, value)?;
+            }
+        }
+        Ok(Value::Table(table))
+    }
+
+    /// Calls the script or function `name`, which is pushed at `at` with its arguments above it and the error
+    /// handler below it. Encodes its result, or the error that ended it.
+    fn finish(&mut self, at: usize, name: &dyn Display, call: &Call) -> Result<Vec<u8>, Failure> {
+        // Starting the hook restarts its count, which would otherwise carry over from earlier code.
+        self.lua.start_hook(HOOK_INTERVAL);
+        let has_succeeded = self.lua.call(at, Some(at - 1));
+        let (lua, meter, value) = (&self.lua, self.meter, self.lua.pushed(at));
+        // No more Lua code runs, and looking up a field may allocate its name.
+        lua.limit_heap(usize::MAX);
+        if let Some(reason) = meter.stopped() {
+            return Err(Failure::Stopped(reason));
+        }
+        let (mut reply, protocol) = (Vec::new(), call.protocol);
+        if !has_succeeded {
+            to_script_value(lua, meter, value).map_err(Failure::Stopped)?;
+            Writer::new(&mut reply, protocol).error(String::from_utf8_lossy(&error_of(lua, value, name)?));
+        } else if matches!(call.mode, CallMode::Partial | CallMode::Combine(_)) {
+            reply.push(PARTIAL_TAG);
+            msgpack::pack_value(lua, meter, value, &mut reply)?;
+        } else {
+            let encoder = ReplyEncoder { lua, meter, script_protocol: self.execution.protocol.get() };
+            encoder.write(value, &mut reply, protocol)?;
+        }
+        Ok(reply)
     }
 }
 
@@ -439,12 +499,4 @@ pub fn stop_message(reason: StopReason) -> String {
     format!(
         "ERR the script was ended, and nothing that it did took effect: it has used all its {resource}. Do less in one script"
     )
-}
-
-fn first_line(error: &Error) -> String {
-    match error {
-        Error::CallbackError { cause, .. } => first_line(cause),
-        Error::RuntimeError(text) => text.lines().next().unwrap_or_default().into(),
-        error => error.to_string(),
-    }
 }

@@ -5,6 +5,7 @@
 //! caller's [`Host`].
 //!
 //! - [`header`] parses the shebang line.
+//! - `lua` is a safe interface over Lua's C code, on which the other modules are written.
 //! - `sandbox` gives a script its read-only globals, and `stdlib` the libraries that Redis provides.
 //! - `replies` turns the host's replies into Lua values, and `convert` turns a script's result into a reply.
 //! - [`library`] describes the functions that a library registers, which are found by running the library
@@ -17,10 +18,12 @@
 //!
 //! The host may report that it can't serve a call. Like an exceeded limit, that report stops the execution,
 //! and neither `pcall` nor a coroutine can intercept it.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 /// Argument checking for library functions, as Lua does it.
 mod arguments;
+/// The reuse of a function's callback, which spares running its library again.
+mod callbacks;
 /// Conversion of a script's result to a reply.
 mod convert;
 /// Error propagation between Rust and Lua.
@@ -37,6 +40,9 @@ pub mod interpreter;
 pub mod library;
 /// Resource limits and metering.
 pub mod limits;
+/// The binding to Lua's C code.
+#[expect(unsafe_code, reason = "Lua is a C library")]
+mod lua;
 /// Number parsing and formatting, as in Lua and C.
 mod numbers;
 /// Partial results, which pass from one function to another.

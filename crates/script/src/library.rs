@@ -1,7 +1,8 @@
 //! Function libraries: the result of `FUNCTION LOAD`, and the argument parsing of `redis.register_function`.
 
+use crate::arguments::{Arguments, as_full_text};
 use crate::header::{BAD_NAME, Flags, is_valid_name};
-use mlua::{MultiValue, Table, Value};
+use crate::lua::{Lua, Table, Value};
 
 /// A function that a library has registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +25,9 @@ pub struct Library {
 }
 
 /// Parses the arguments of `redis.register_function` into the function's metadata and its callback.
-pub(crate) fn read_registration(args: &MultiValue) -> Result<(Function, mlua::Function), String> {
+pub(crate) fn read_registration<'a>(args: &'a Arguments<'_>) -> Result<(Function, Value<'a>), String> {
     let registered = match args.len() {
-        1 => read_named(args.front().unwrap_or(&Value::Nil)),
+        1 => read_named(&args.lua, args.value(1)),
         2 => read_positional(args),
         _ => Err("wrong number of arguments to redis.register_function"),
     };
@@ -38,19 +39,19 @@ pub(crate) fn read_registration(args: &MultiValue) -> Result<(Function, mlua::Fu
     Ok((Function { name, description, flags }, callback))
 }
 
-type Registration = (Vec<u8>, Option<Vec<u8>>, Flags, mlua::Function);
+type Registration<'a> = (Vec<u8>, Option<Vec<u8>>, Flags, Value<'a>);
 
-fn read_positional(args: &MultiValue) -> Result<Registration, &'static str> {
-    let Some(name) = args.front().and_then(text_of) else {
+fn read_positional<'a>(args: &Arguments<'a>) -> Result<Registration<'a>, &'static str> {
+    let Some(name) = as_full_text(args.value(1)) else {
         return Err("first argument to redis.register_function must be a string");
     };
-    let Some(Value::Function(callback)) = args.get(1) else {
+    let callback @ Value::Function(_) = args.value(2) else {
         return Err("second argument to redis.register_function must be a function");
     };
-    Ok((name, None, Flags::default(), callback.clone()))
+    Ok((name, None, Flags::default(), callback))
 }
 
-fn read_named(arg: &Value) -> Result<Registration, &'static str> {
+fn read_named<'a>(lua: &'a Lua<'_>, arg: Value<'_>) -> Result<Registration<'a>, &'static str> {
     let Value::Table(arg) = arg else {
         return Err(
             "calling redis.register_function with a single argument is only applicable to Lua table \
@@ -58,28 +59,27 @@ fn read_named(arg: &Value) -> Result<Registration, &'static str> {
         );
     };
     let (mut name, mut description, mut flags, mut callback) = (None, None, Flags::default(), None);
-    for pair in arg.pairs::<Value, Value>() {
-        let Ok((key, value)) = pair else { return Err("unknown argument given to redis.register_function") };
-        let Some(key) = text_of(&key) else {
+    for (key, value) in arg.pairs(lua) {
+        let Some(key) = as_full_text(key) else {
             return Err("named argument key given to redis.register_function is not a string");
         };
         match &key.to_ascii_lowercase()[..] {
-            b"function_name" => match text_of(&value) {
+            b"function_name" => match as_full_text(value) {
                 None => {
                     return Err("function_name argument given to redis.register_function must be a string");
                 }
                 arg => name = arg,
             },
-            b"description" => match text_of(&value) {
+            b"description" => match as_full_text(value) {
                 None => return Err("description argument given to redis.register_function must be a string"),
                 arg => description = arg,
             },
             b"callback" => match value {
-                Value::Function(arg) => callback = Some(arg),
+                Value::Function(_) => callback = Some(value),
                 _ => return Err("callback argument given to redis.register_function must be a function"),
             },
             b"flags" => match value {
-                Value::Table(named) => flags = read_flags(&named).ok_or("unknown flag given")?,
+                Value::Table(named) => flags = read_flags(lua, named).ok_or("unknown flag given")?,
                 _ => {
                     return Err(
                         "flags argument to redis.register_function must be a table representing function \
@@ -95,23 +95,13 @@ fn read_named(arg: &Value) -> Result<Registration, &'static str> {
     Ok((name, description, flags, callback))
 }
 
-fn read_flags(named: &Table) -> Option<Flags> {
+fn read_flags(lua: &Lua<'_>, named: Table<'_>) -> Option<Flags> {
     let mut flags = Flags::default();
     for at in 1.. {
-        match named.raw_get(at).ok()? {
+        match named.at(lua, at) {
             Value::Nil => break,
-            value => flags = flags.with(Flags::named(&text_of(&value)?.to_ascii_lowercase())?),
+            value => flags = flags.with(Flags::named(&as_full_text(value)?.to_ascii_lowercase())?),
         }
     }
     Some(flags)
-}
-
-/// The value as a string. Numbers are converted.
-fn text_of(value: &Value) -> Option<Vec<u8>> {
-    match value {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        Value::Integer(number) => Some(number.to_string().into_bytes()),
-        Value::Number(number) => Some(crate::numbers::format_general(*number, 14).into_bytes()),
-        _ => None,
-    }
 }

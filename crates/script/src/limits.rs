@@ -4,9 +4,8 @@
 //! exceeds its budget stops at the same point on a rerun. The size of Lua's heap also depends a little on
 //! earlier executions, and [`Limits::killed`] comes from outside.
 
-use crate::error::stop;
+use crate::lua::Lua;
 use crate::stdlib::json::Settings;
-use mlua::Lua;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,6 +36,10 @@ pub const RETAINED_BYTES_MAX: usize = 8 << 20;
 /// The number of instructions between two budget checks by the hook.
 pub(crate) const HOOK_INTERVAL: u32 = 1000;
 
+/// The heap that a conversion is expected to need for each byte of its input. The collector can't run during a
+/// conversion, so it runs before a conversion that would make it due.
+pub(crate) const HEAP_BYTES_PER_INPUT_BYTE: usize = 4;
+
 /// The cost of a command in instructions, excluding its reply.
 pub(crate) const COMMAND_COST: u64 = 200;
 
@@ -58,9 +61,6 @@ const SHORT_SCRIPT_DEPTH_MAX: usize = 32;
 /// The cost of compiling a byte of source in a short script. It is high because compiling can't be
 /// interrupted, and takes quadratic time on some expressions.
 const SHORT_SCRIPT_SOURCE_BYTE_COST: u64 = 10;
-
-/// The longest input that [`Meter::allocating`] converts before it checks the memory limit.
-const UNCHECKED_INPUT_BYTES_MAX: usize = 16 << 10;
 
 /// The resource limits of an execution.
 #[derive(Clone, Debug)]
@@ -151,6 +151,7 @@ impl Meter {
     }
 
     /// Deducts `instructions` from the script's budget, and checks the kill flag. Every charge calls this.
+    #[inline]
     pub fn charge(&self, instructions: u64) -> Result<(), StopReason> {
         if let Some(reason) = self.stopped.get() {
             return Err(reason);
@@ -197,12 +198,12 @@ impl Meter {
     }
 
     /// Charges the script's instruction budget for one interval of the instruction hook.
-    pub fn charge_interval(&self, lua: &Lua) -> Result<(), StopReason> {
+    pub fn charge_interval(&self, lua: &Lua<'_>) -> Result<(), StopReason> {
         if self.short_scripts {
             // An operator is charged one interval at most (see `lua_user.h`). The heap's growth bounds the
             // length of the execution's strings, so it estimates the uncharged work. The estimate has its own
             // budget.
-            let grown = lua.used_memory().saturating_sub(self.heap_base_bytes.get());
+            let grown = lua.used_bytes().saturating_sub(self.heap_base_bytes.get());
             self.operators.set(self.operators.get() + (grown / BYTES_PER_INSTRUCTION) as u64);
             if self.operators.get() > self.instructions.get() {
                 return Err(self.stop(StopReason::Instructions));
@@ -221,31 +222,9 @@ impl Meter {
     }
 
     /// Lets the execution allocate its memory limit on top of the heap's current size.
-    pub fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
-        let used = lua.used_memory();
-        self.heap_base_bytes.set(used);
-        lua.set_memory_limit(used.saturating_add(self.memory_bytes.get()).min(isize::MAX as usize)).map(drop)
-    }
-
-    /// Runs `convert`, which builds Lua values in proportion to `input_bytes` and runs no Lua code. Under a
-    /// memory limit, `mlua` makes a protected call for every allocation, which is slow. So
-    /// for a short input the limit is lifted, and checked afterwards.
-    pub fn allocating<T>(
-        &self,
-        lua: &Lua,
-        input_bytes: usize,
-        convert: impl FnOnce() -> mlua::Result<T>,
-    ) -> mlua::Result<T> {
-        if input_bytes > UNCHECKED_INPUT_BYTES_MAX {
-            return convert();
-        }
-        let limit = lua.set_memory_limit(0)?;
-        let converted = convert();
-        lua.set_memory_limit(limit)?;
-        if limit != 0 && lua.used_memory() > limit {
-            return Err(stop(self.stop(StopReason::Memory)));
-        }
-        converted
+    pub fn limit_heap(&self, lua: &Lua<'_>) {
+        self.heap_base_bytes.set(lua.used_bytes());
+        lua.limit_heap(lua.used_bytes().saturating_add(self.memory_bytes.get()));
     }
 
     /// Charges the script's instruction budget for reading or writing one value.

@@ -1,19 +1,68 @@
 //! Number conversions as in Lua and C: formatting like `%.14g`, and parsing like `strtod`.
 
-/// Formats like C's `%.<digits>g`.
-pub(crate) fn format_general(value: f64, digits: usize) -> String {
+use resp::number::push_integer;
+use std::io::Write;
+
+/// The precision with which Lua converts a number to a string.
+pub(crate) const LUA_DIGITS: usize = 14;
+
+/// Every decimal of this many digits survives the round trip through a double.
+const EXACT_DIGITS: usize = 15;
+
+/// The number as an integer, if it is exactly one. Negative zero isn't.
+#[inline]
+pub(crate) fn as_integer(number: f64) -> Option<i64> {
+    let integer = number as i64;
+    ((integer as f64).to_bits() == number.to_bits() && integer != i64::MAX).then_some(integer)
+}
+
+/// The value of a short run of decimal digits, which needs no rounding. `None` for any other text.
+#[inline]
+pub(crate) fn parse_digits(text: &[u8]) -> Option<f64> {
+    let is_short = (1..=EXACT_DIGITS).contains(&text.len()) && text.iter().all(u8::is_ascii_digit);
+    is_short.then(|| text.iter().fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0')) as f64)
+}
+
+/// The number as Lua converts it to a string.
+pub(crate) fn to_text(number: f64) -> Vec<u8> {
+    let mut text = Vec::new();
+    push_general(&mut text, number, LUA_DIGITS);
+    text
+}
+
+/// Like [`to_text`], but writes every integer in full.
+pub(crate) fn to_full_text(number: f64) -> Vec<u8> {
+    as_integer(number).map_or_else(|| to_text(number), |integer| integer.to_string().into_bytes())
+}
+
+/// Appends a number like C's `%.<digits>g`.
+pub(crate) fn push_general(to: &mut Vec<u8>, value: f64, digits: usize) {
+    let exact_digits = digits.min(EXACT_DIGITS);
+    let bound = 10i64.pow(exact_digits as u32) as f64;
+    if value.abs() < bound {
+        if let Some(integer) = as_integer(value) {
+            return push_integer(to, integer);
+        }
+        // If the shortest decimal that identifies the number fits the precision, rounding gives that decimal.
+        let start = to.len();
+        if digits == exact_digits && value.abs() >= 1e-4 && write!(to, "{value}").is_ok() {
+            let significant = to[start..].iter().skip_while(|byte| !matches!(byte, b'1'..=b'9'));
+            if significant.filter(|byte| byte.is_ascii_digit()).count() <= exact_digits {
+                return;
+            }
+        }
+        to.truncate(start);
+    }
+    to.extend_from_slice(format_general(value, digits).as_bytes());
+}
+
+/// Formats any number like C's `%.<digits>g`, slowly.
+fn format_general(value: f64, digits: usize) -> String {
     if value.is_nan() {
         return if value.is_sign_negative() { "-nan" } else { "nan" }.to_string();
     }
     if value.is_infinite() {
         return if value < 0.0 { "-inf" } else { "inf" }.to_string();
-    }
-    // Fast path for integers that the precision shows in full, such as times in milliseconds.
-    if value.fract() == 0.0
-        && value.abs() < 10f64.powi(digits.min(15) as i32)
-        && !(value == 0.0 && value.is_sign_negative())
-    {
-        return (value as i64).to_string();
     }
     let digits = digits.max(1);
     let written = format!("{value:.*e}", digits - 1);
@@ -91,7 +140,7 @@ fn unsigned(text: &[u8]) -> Option<(f64, usize)> {
             end += 1 + signed + exponent;
         }
     }
-    let read = str::from_utf8(&text[..end]).ok()?.parse().ok()?;
+    let read = parse_digits(&text[..end]).or_else(|| str::from_utf8(&text[..end]).ok()?.parse().ok())?;
     Some((read, end))
 }
 
@@ -166,7 +215,24 @@ mod tests {
             (f64::INFINITY, 14, "inf"),
             (f64::NEG_INFINITY, 14, "-inf"),
         ] {
-            assert_eq!(format_general(value, digits), expected);
+            let mut text = Vec::new();
+            push_general(&mut text, value, digits);
+            assert_eq!(text, expected.as_bytes());
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_shortcuts_agree_with_full_formatting(
+            mantissa: i64,
+            shift in 0..64,
+            exponent in -20..4,
+            digits in 1..=17usize,
+        ) {
+            let value: f64 = format!("{}e{exponent}", mantissa >> shift).parse().expect("a number");
+            let mut text = b"1".to_vec();
+            push_general(&mut text, value, digits);
+            proptest::prop_assert_eq!(text, format!("1{}", format_general(value, digits)).into_bytes());
         }
     }
 

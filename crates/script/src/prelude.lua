@@ -113,7 +113,7 @@ function safe.unpack(...)
   if first == nil and last == nil and type(list) == "table" and #list <= 32 then
     return unpack(list)
   end
-  return unpack(unpack_range(...))
+  return unpack_range(...)
 end
 
 -- Callbacks of `table.sort` and `table.foreach`: the instruction hook runs only in Lua functions.
@@ -127,19 +127,4 @@ function safe.hooked(callback)
   end
 end
 
--- The iterator of `string.gmatch`. Lua holds its strings, because Rust can reference only a few thousand Lua
--- values at once, uncollected ones included.
-function safe.iterator(step, text, pattern)
-  return function()
-    return step(text, pattern)
-  end
-end
-
--- Runs a function, and returns its result, or the result of `handler` for its error.
-local function invoke(run, handler, keys, arguments)
-  return xpcall(function()
-    return run(keys, arguments)
-  end, handler)
-end
-
-return safe, invoke, pcall
+return safe

@@ -1,13 +1,14 @@
 //! The `redis` table (commands, reply helpers, logging and legacy no-ops), and Redis's `math.random`.
 
-use crate::arguments::{Arguments, add, metered};
-use crate::error::{ScriptError, error_reply, error_table, raise, stop};
+use crate::arguments::{Arguments, add};
+use crate::error::{Error, Result, ScriptError, error_reply, error_table, raise, stop};
 use crate::host::{DataUnavailable, Host, LogLevel, NOT_IN_A_JOB, ReplyKind};
 use crate::library::{Function, read_registration};
-use crate::limits::{COMMAND_COST, Meter, StopReason, VALUE_COST};
+use crate::limits::{COMMAND_COST, HEAP_BYTES_PER_INPUT_BYTE, Meter, StopReason, VALUE_COST};
+use crate::lua::{Lua, Root, Table, Value};
+use crate::numbers::as_integer;
 use crate::replies;
 use crate::sha::Sha;
-use mlua::{BorrowedBytes, Error, Lua, Table, Value};
 use resp::Protocol;
 use resp::number::IntegerText;
 use smallvec::SmallVec;
@@ -30,8 +31,8 @@ pub(crate) struct ExecutionState<H> {
     pub protocol: Cell<Protocol>,
     /// The registrations so far, while a library is loading.
     pub loading: RefCell<Option<Loading>>,
-    /// A Lua error value that is propagating through Rust as `ScriptError::Stashed`.
-    pub stashed_error: RefCell<Option<Value>>,
+    /// Whether `redis.log` was called since the flag was cleared.
+    pub has_logged: Cell<bool>,
     /// The buffer for a command's reply, reused by the next command.
     reply: RefCell<Vec<u8>>,
 }
@@ -42,7 +43,7 @@ impl<H> Default for ExecutionState<H> {
             host: RefCell::new(None),
             protocol: Cell::new(Protocol::Resp2),
             loading: RefCell::new(None),
-            stashed_error: RefCell::new(None),
+            has_logged: Cell::new(false),
             reply: RefCell::default(),
         }
     }
@@ -63,67 +64,65 @@ pub(crate) enum Loading {
     /// Loading for a call, which needs only one callback of a library that is known to be valid.
     One {
         /// The function's name.
-        name: mlua::LuaString,
-        /// The function's callback, once it is registered.
-        callback: Option<mlua::Function>,
+        name: String,
+        /// The place for the function's callback, which holds `false` until the callback is registered.
+        callback: Root,
     },
 }
 
 /// The `redis` table of scripts and functions.
-pub(crate) fn table<H: Host + 'static>(
-    lua: &Lua,
+pub(crate) fn table<'l, H: Host + 'static>(
+    lua: &'l Lua<'_>,
     meter: &Rc<Meter>,
     execution: &Rc<ExecutionState<H>>,
-) -> mlua::Result<Table> {
-    let redis = lua.create_table()?;
-    add_version_and_log(lua, &redis, meter, execution)?;
+) -> Result<Table<'l>> {
+    let redis = lua.new_table(0, 0)?;
+    add_version_and_log(lua, redis, meter, execution)?;
     for (name, raises) in [("call", true), ("pcall", false)] {
         let execution = Rc::clone(execution);
-        let call = metered(lua, meter, name, move |args| match call(args, &execution, raises) {
-            Err(error) if !raises => match ScriptError::find_in(&error) {
-                Some(ScriptError::Reply(reply)) => error_table(args.lua, reply).map(Value::Table),
+        add(lua, redis, meter, name, move |args| match call(args, &execution, raises) {
+            Err(error) if !raises => match &*error {
+                ScriptError::Reply(reply) => args.push(error_table(&args.lua, reply)?),
                 _ => Err(error),
             },
             called => called,
         })?;
-        redis.raw_set(name, call)?;
     }
     let shared = Rc::clone(execution);
-    add(lua, &redis, meter, "setresp", move |args| set_protocol(args, &shared))?;
+    add(lua, redis, meter, "setresp", move |args| set_protocol(args, &shared))?;
     let shared = Rc::clone(execution);
-    add(lua, &redis, meter, "acl_check_cmd", move |args| may_call(args, &shared))?;
+    add(lua, redis, meter, "acl_check_cmd", move |args| args.push(may_call(args, &shared)?))?;
     let shared = Rc::clone(execution);
-    add(lua, &redis, meter, "emit", move |args| emit(args, &shared))?;
-    add(lua, &redis, meter, "sha1hex", sha1hex)?;
-    add(lua, &redis, meter, "error_reply", |args| reply_table(args, true))?;
-    add(lua, &redis, meter, "status_reply", |args| reply_table(args, false))?;
+    add(lua, redis, meter, "emit", move |args| emit(args, &shared))?;
+    add(lua, redis, meter, "sha1hex", sha1hex)?;
+    add(lua, redis, meter, "error_reply", |args| args.push(reply_table(args, true)?))?;
+    add(lua, redis, meter, "status_reply", |args| args.push(reply_table(args, false)?))?;
     // A script's effects always reach all replicas or none, so the replication settings do nothing.
-    add(lua, &redis, meter, "set_repl", set_repl)?;
-    add(lua, &redis, meter, "replicate_commands", |_| Ok(true))?;
-    add(lua, &redis, meter, "breakpoint", |_| Ok(false))?;
-    add(lua, &redis, meter, "debug", |_| Ok(()))?;
+    add(lua, redis, meter, "set_repl", set_repl)?;
+    add(lua, redis, meter, "replicate_commands", |args| args.push(true))?;
+    add(lua, redis, meter, "breakpoint", |args| args.push(false))?;
+    add(lua, redis, meter, "debug", |_| Ok(()))?;
     for (name, number) in [("NONE", 0), ("AOF", 1), ("SLAVE", 2), ("REPLICA", 2), ("ALL", 3)] {
-        redis.raw_set(format!("REPL_{name}"), number)?;
+        redis.set(lua, &*format!("REPL_{name}"), f64::from(number))?;
     }
     Ok(redis)
 }
 
 /// The restricted `redis` table that a library sees while it loads.
-pub(crate) fn table_for_loading<H: Host + 'static>(
-    lua: &Lua,
+pub(crate) fn table_for_loading<'l, H: Host + 'static>(
+    lua: &'l Lua<'_>,
     meter: &Rc<Meter>,
     execution: &Rc<ExecutionState<H>>,
-) -> mlua::Result<Table> {
-    let redis = lua.create_table()?;
-    add_version_and_log(lua, &redis, meter, execution)?;
+) -> Result<Table<'l>> {
+    let redis = lua.new_table(0, 0)?;
+    add_version_and_log(lua, redis, meter, execution)?;
     let shared = Rc::clone(execution);
-    add(lua, &redis, meter, "register_function", move |args| match &mut *shared.loading.borrow_mut() {
+    add(lua, redis, meter, "register_function", move |args| match &mut *shared.loading.borrow_mut() {
         None => Err(reply_error("redis.register_function can only be called on FUNCTION LOAD command")),
-        Some(Loading::One { callback: Some(_), .. }) => Ok(()),
-        Some(Loading::One { name, callback }) => {
-            *callback = callback_named(args, name)?;
-            Ok(())
-        }
+        Some(Loading::One { name, callback }) => match args.lua.get(*callback) {
+            Value::Function(_) => Ok(()),
+            _ => callback_named(args, name)?.map_or(Ok(()), |found| args.lua.set_root(*callback, found)),
+        },
         Some(Loading::All { functions, names, bytes }) => {
             let (function, _) = registration(args)?;
             *bytes += function.name.len() + function.description.as_ref().map_or(0, Vec::len);
@@ -139,48 +138,46 @@ pub(crate) fn table_for_loading<H: Host + 'static>(
 }
 
 /// Parses and validates the arguments of `redis.register_function`.
-fn registration(args: &Arguments<'_>) -> mlua::Result<(Function, mlua::Function)> {
+fn registration<'a>(args: &'a Arguments<'_>) -> Result<(Function, Value<'a>)> {
     if let Value::Table(named) = args.value(1) {
-        named.for_each(|_: Value, value: Value| {
-            args.charge_bytes(value.as_string().map_or(0, |text| text.as_bytes().len()))?;
-            args.charge(VALUE_COST + value.as_table().map_or(0, |flags| flags.raw_len() as u64))
-        })?;
+        for (_, value) in named.pairs(&args.lua) {
+            args.charge_bytes(value.as_bytes().map_or(0, <[u8]>::len))?;
+            args.charge(VALUE_COST + value.as_table().map_or(0, |flags| flags.len() as u64))?;
+        }
     }
-    read_registration(args.all()).map_err(|reason| reply_error(&reason))
+    read_registration(args).map_err(|reason| reply_error(&reason))
 }
 
 /// The callback in the arguments of `redis.register_function`, if they register the function `wanted`.
-fn callback_named(args: &Arguments<'_>, wanted: &mlua::LuaString) -> mlua::Result<Option<mlua::Function>> {
-    // Lua interns strings, so equal strings have the same address.
-    let is_other = |name: &Value| name.is_string() && name.to_pointer() != wanted.to_pointer();
-    let skips = match args.value(1) {
-        Value::Table(named) => is_other(&named.raw_get("function_name")?),
-        name => is_other(name),
+fn callback_named<'a>(args: &'a Arguments<'_>, wanted: &str) -> Result<Option<Value<'a>>> {
+    let name = match args.value(1) {
+        Value::Table(named) => named.field(&args.lua, "function_name")?,
+        name => name,
     };
-    if skips {
+    if name.as_bytes().is_some_and(|name| name != wanted.as_bytes()) {
         return Ok(None);
     }
     let (function, callback) = registration(args)?;
-    Ok((*wanted == function.name).then_some(callback))
+    Ok((function.name == wanted).then_some(callback))
 }
 
 fn add_version_and_log<H: Host + 'static>(
-    lua: &Lua,
-    redis: &Table,
+    lua: &Lua<'_>,
+    redis: Table<'_>,
     meter: &Rc<Meter>,
     execution: &Rc<ExecutionState<H>>,
-) -> mlua::Result<()> {
-    redis.raw_set("REDIS_VERSION", VERSION.0)?;
-    redis.raw_set("REDIS_VERSION_NUM", VERSION.1)?;
+) -> Result<()> {
+    redis.set(lua, "REDIS_VERSION", VERSION.0)?;
+    redis.set(lua, "REDIS_VERSION_NUM", f64::from(VERSION.1))?;
     for level in [LogLevel::Debug, LogLevel::Verbose, LogLevel::Notice, LogLevel::Warning] {
-        redis.raw_set(format!("LOG_{level:?}").to_uppercase(), level as i64)?;
+        redis.set(lua, &*format!("LOG_{level:?}").to_uppercase(), level as i64)?;
     }
     let shared = Rc::clone(execution);
     add(lua, redis, meter, "log", move |args| log(args, &shared))
 }
 
 /// `redis.call` and `redis.pcall`.
-fn call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>, raises: bool) -> mlua::Result<Value> {
+fn call<H: Host>(args: &mut Arguments<'_>, execution: &ExecutionState<H>, raises: bool) -> Result<()> {
     let meter = args.meter;
     args.charge(COMMAND_COST)?;
     let protocol = execution.protocol.get();
@@ -194,14 +191,16 @@ fn call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>, raises: bo
         Some(Ok(kind)) => meter.after_command(kind == ReplyKind::Speculative),
         Some(Err(DataUnavailable)) => return Err(stop(meter.stop(StopReason::DataUnavailable))),
     }
-    let value = replies::to_lua(args.lua, meter, &reply, protocol, raises);
+    args.lua.collect_before(reply.len() * HEAP_BYTES_PER_INPUT_BYTE);
+    let pushed =
+        replies::to_lua(&args.lua, meter, &reply, protocol, raises).and_then(|value| args.push(value));
     if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
         execution.reply.replace(reply);
     }
-    value
+    pushed
 }
 
-fn emit<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<()> {
+fn emit<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> Result<()> {
     args.charge(COMMAND_COST)?;
     let queued =
         with_command(args, |command| execution.host.borrow_mut().as_mut().map(|host| host.emit(command)))?;
@@ -213,52 +212,42 @@ fn reply_error(reason: &str) -> Error {
     ScriptError::Reply(error_reply(reason.as_bytes())).into()
 }
 
-/// An argument of a command. A string stays in Lua's heap.
-enum CommandArg {
-    Text(BorrowedBytes),
-    Integer(IntegerText),
-    Fraction(Vec<u8>),
-}
-
-impl CommandArg {
-    /// Formats numbers as Redis 7.2 does: integers without a fraction, and zero without a sign.
-    fn of(value: &Value) -> Option<Self> {
-        let number = match value {
-            Value::String(text) => return Some(Self::Text(text.as_bytes())),
-            Value::Integer(number) if number.unsigned_abs() <= 1 << 53 => {
-                return Some(Self::Integer(IntegerText::new(*number)));
-            }
-            Value::Integer(number) => *number as f64,
-            Value::Number(number) => *number,
-            _ => return None,
-        };
-        let mut text = Vec::new();
-        resp::number::push_double(&mut text, if number == 0.0 { 0.0 } else { number });
-        Some(Self::Fraction(text))
-    }
-
-    fn bytes(&self) -> &[u8] {
-        match self {
-            Self::Text(text) => text,
-            Self::Integer(digits) => digits.as_bytes(),
-            Self::Fraction(text) => text,
+/// Appends a number as Redis 7.2 passes it to a command: an integer without a fraction, and zero without a sign.
+fn push_number(to: &mut SmallVec<u8, 128>, number: f64) {
+    // Adding zero turns a negative zero into zero.
+    match as_integer(number + 0.0).filter(|integer| integer.unsigned_abs() <= 1 << 53) {
+        Some(integer) => to.extend(IntegerText::new(integer).as_bytes()),
+        None => {
+            let mut text = Vec::new();
+            resp::number::push_double(&mut text, number);
+            to.extend(&text);
         }
     }
 }
 
 /// Converts a script's values to a command, as Redis does, and passes it to `use_command`.
-fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T) -> mlua::Result<T> {
+fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T) -> Result<T> {
     if args.len() == 0 {
         return Err(reply_error("Please specify at least one argument for this redis lib call"));
     }
-    let mut converted = SmallVec::<_, 8>::with_capacity(args.len());
+    // Strings stay in Lua's heap. The texts of the numbers lie in `digits`, one after another.
+    let (mut digits, mut numbers) = (SmallVec::new(), SmallVec::<_, 8>::new());
+    let mut command = SmallVec::<&[u8], 16>::new();
     for value in args.all() {
-        let Some(arg) = CommandArg::of(value) else {
-            return Err(reply_error("Lua redis lib command arguments must be strings or integers"));
-        };
-        converted.push(arg);
+        match value {
+            Value::String(text) => command.push(text.as_bytes()),
+            Value::Number(number) => {
+                let start = digits.len();
+                push_number(&mut digits, number);
+                numbers.push((command.len(), start, digits.len()));
+                command.push(&[]);
+            }
+            _ => return Err(reply_error("Lua redis lib command arguments must be strings or integers")),
+        }
     }
-    let command: SmallVec<&[u8], 16> = converted.iter().map(CommandArg::bytes).collect();
+    for &(at, start, end) in &numbers {
+        command[at] = &digits[start..end];
+    }
     // The host may copy the arguments, so charge the instruction budget for their size.
     let bytes = command.iter().map(|arg| arg.len()).sum();
     args.meter.charge_growth(bytes, bytes).map_err(stop)?;
@@ -267,12 +256,12 @@ fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T
 
 /// Charges the script's instruction budget for copying the string arguments out of Lua's heap. One string may
 /// be passed thousands of times, so the copies can be far larger than the heap.
-fn charge_for_copying(args: &Arguments<'_>) -> mlua::Result<()> {
+fn charge_for_copying(args: &Arguments<'_>) -> Result<()> {
     let bytes = args.string_bytes();
     args.meter.charge_growth(bytes, bytes).map_err(stop)
 }
 
-fn may_call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<bool> {
+fn may_call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> Result<bool> {
     let asked = with_command(args, |command| {
         execution.host.borrow_mut().as_mut().map(|host| host.may_call(command))
     })?;
@@ -282,7 +271,7 @@ fn may_call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlu
     allowed.ok_or_else(|| reply_error("Invalid command passed to redis.acl_check_cmd()"))
 }
 
-fn set_protocol<H>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<()> {
+fn set_protocol<H>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> Result<()> {
     if execution.host.borrow().is_none() {
         return Err(reply_error("redis.setresp can only be called inside a script invocation"));
     }
@@ -298,7 +287,7 @@ fn set_protocol<H>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua:
     Ok(())
 }
 
-fn set_repl(args: &Arguments<'_>) -> mlua::Result<()> {
+fn set_repl(args: &mut Arguments<'_>) -> Result<()> {
     if args.len() != 1 {
         return Err(reply_error("redis.set_repl() requires two arguments."));
     }
@@ -311,33 +300,33 @@ fn set_repl(args: &Arguments<'_>) -> mlua::Result<()> {
     Ok(())
 }
 
-fn sha1hex(args: &Arguments<'_>) -> mlua::Result<String> {
+fn sha1hex(args: &mut Arguments<'_>) -> Result<()> {
     if args.len() != 1 {
         return Err(reply_error("wrong number of arguments"));
     }
     args.charge_bytes(args.string_bytes())?;
     // As in C, a non-string hashes as the empty string.
-    Ok(args.text(1).map_or_else(|_| Sha::of(b""), |text| Sha::of(&text.as_bytes())).to_string())
+    args.push(&*Sha::of(&args.text(1).unwrap_or_default()).to_string())
 }
 
 /// `redis.error_reply` and `redis.status_reply`: a table with the field `err` or `ok`.
-fn reply_table(args: &Arguments<'_>, is_error: bool) -> mlua::Result<Table> {
-    let lua = args.lua;
+fn reply_table<'a>(args: &'a Arguments<'_>, is_error: bool) -> Result<Table<'a>> {
+    let lua = &args.lua;
     let (1, Value::String(text)) = (args.len(), args.value(1)) else {
         return error_table(lua, &error_reply(b"wrong number or type of arguments"));
     };
     if is_error {
         charge_for_copying(args)?;
         let text = text.as_bytes();
-        let dashed = if text.starts_with(b"-") { text.to_vec() } else { [b"-", &text[..]].concat() };
+        let dashed = if text.starts_with(b"-") { text.to_vec() } else { [b"-", text].concat() };
         return error_table(lua, &error_reply(&dashed));
     }
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set("ok", text)?;
+    let table = lua.new_table(0, 1)?;
+    table.set(lua, "ok", text)?;
     Ok(table)
 }
 
-fn log<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<()> {
+fn log<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> Result<()> {
     if args.len() < 2 {
         return Err(reply_error("redis.log() requires two arguments or more."));
     }
@@ -353,9 +342,10 @@ fn log<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Re
             if at > 2 {
                 message.push(b' ');
             }
-            message.extend_from_slice(&text.as_bytes());
+            message.extend_from_slice(&text);
         }
     }
+    execution.has_logged.set(true);
     if let Some(host) = &mut *execution.host.borrow_mut() {
         host.log(level, &message);
     }
@@ -365,35 +355,35 @@ fn log<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Re
 /// Replaces `math.random` and `math.randomseed` with Redis's generator (POSIX `lrand48`), which gives the
 /// same numbers on every machine.
 pub(crate) fn add_random<H: 'static>(
-    lua: &Lua,
-    math: &Table,
+    lua: &Lua<'_>,
+    math: Table<'_>,
     meter: &Rc<Meter>,
     execution: &Rc<ExecutionState<H>>,
-) -> mlua::Result<()> {
+) -> Result<()> {
     let shared = Rc::clone(execution);
     add(lua, math, meter, "random", move |args| {
-        let (lua, run_meter) = (args.lua, args.meter);
+        let run_meter = args.meter;
         if shared.host.borrow().is_none() {
-            return Err(raise(lua, "math.random can only be called inside a script invocation"));
+            return Err(raise("math.random can only be called inside a script invocation"));
         }
         let state = run_meter.random.get().wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) & ((1 << 48) - 1);
         run_meter.random.set(state);
         let uniform = ((state >> 17) % 0x7fff_ffff) as f64 / 2_147_483_647.0;
         // The bounds are C `int`s.
         let (low, high) = match args.len() {
-            0 => return Ok(uniform),
+            0 => return args.push(uniform),
             1 => (1, args.integer(1)? as i32),
             2 => (args.integer(1)? as i32, args.integer(2)? as i32),
-            _ => return Err(raise(lua, "wrong number of arguments")),
+            _ => return Err(raise("wrong number of arguments")),
         };
         args.check(low <= high, args.len(), "interval is empty")?;
         let width = f64::from(high) - f64::from(low) + 1.0;
-        Ok((uniform * width).floor() + f64::from(low))
+        args.push((uniform * width).floor() + f64::from(low))
     })?;
     let shared = Rc::clone(execution);
     add(lua, math, meter, "randomseed", move |args| {
         if shared.host.borrow().is_none() {
-            return Err(raise(args.lua, "math.randomseed can only be called inside a script invocation"));
+            return Err(raise("math.randomseed can only be called inside a script invocation"));
         }
         let seed = args.integer(1)? as u32;
         args.meter.random.set(rand48_state(u64::from(seed)));

@@ -1,9 +1,9 @@
 //! Conversion of a command's RESP reply to a Lua value, by the rules that Redis documents for RESP2 and
 //! RESP3. The reply is read in place, without an intermediate copy.
 
-use crate::error::{ScriptError, error_reply, error_table, stop};
+use crate::error::{Error, Result, ScriptError, error_reply, error_table, stop};
 use crate::limits::Meter;
-use mlua::{Error, Lua, Value};
+use crate::lua::{Lua, Value};
 use resp::Protocol;
 use resp::number::parse_integer;
 
@@ -12,13 +12,13 @@ const DEPTH_MAX: usize = 64;
 
 /// Converts a reply. Null becomes `false` in RESP2 and nil in RESP3. An error reply is raised if `raises`,
 /// and otherwise becomes a table with `err`.
-pub(crate) fn to_lua(
-    lua: &Lua,
-    meter: &Meter,
-    reply: &[u8],
+pub(crate) fn to_lua<'a>(
+    lua: &'a Lua<'_>,
+    meter: &'a Meter,
+    reply: &'a [u8],
     protocol: Protocol,
     raises: bool,
-) -> mlua::Result<Value> {
+) -> Result<Value<'a>> {
     meter.charge_growth(reply.len(), reply.len()).map_err(stop)?;
     let mut reader = Reader { lua, meter, protocol, left: reply };
     match reply.first() {
@@ -26,21 +26,20 @@ pub(crate) fn to_lua(
             let (kind, line) = reader.line()?;
             Err(ScriptError::Reply(reader.error(kind, line)?).into())
         }
-        Some(b':') => reader.value(DEPTH_MAX),
-        _ => meter.allocating(lua, reply.len(), || reader.value(DEPTH_MAX)),
+        _ => reader.value(DEPTH_MAX),
     }
 }
 
 /// The unread part of a reply.
 struct Reader<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     meter: &'a Meter,
     protocol: Protocol,
     left: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    fn value(&mut self, depth: usize) -> Result<Value<'a>> {
         self.meter.charge_value().map_err(stop)?;
         let depth = depth.checked_sub(1).ok_or_else(malformed)?;
         match self.line()? {
@@ -53,9 +52,9 @@ impl<'a> Reader<'a> {
             (b'+', line) => self.tagged("ok", self.text(line)?),
             (b'*' | b'>', line) => {
                 let count = self.count(line)?;
-                let table = self.lua.create_table_with_capacity(count, 0)?;
+                let table = self.lua.new_table(count, 0)?;
                 for at in 1..=count {
-                    table.raw_seti(at, self.value(depth)?)?;
+                    table.set_at(self.lua, at, self.value(depth)?)?;
                 }
                 Ok(Value::Table(table))
             }
@@ -70,7 +69,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn rare_scalar(&mut self, kind: u8, line: &'a [u8]) -> mlua::Result<Value> {
+    fn rare_scalar(&mut self, kind: u8, line: &'a [u8]) -> Result<Value<'a>> {
         match (kind, line) {
             (b'-' | b'!', _) => error_table(self.lua, &self.error(kind, line)?).map(Value::Table),
             (b'#', b"t" | b"f") => Ok(Value::Boolean(line == b"t")),
@@ -83,9 +82,9 @@ impl<'a> Reader<'a> {
                 let Some((format, [b':', text @ ..])) = self.body(line)?.split_at_checked(3) else {
                     return Err(malformed());
                 };
-                let verbatim = self.lua.create_table_with_capacity(0, 2)?;
-                verbatim.raw_set("string", self.text(text)?)?;
-                verbatim.raw_set("format", self.text(format)?)?;
+                let verbatim = self.lua.new_table(0, 2)?;
+                verbatim.set(self.lua, "string", self.text(text)?)?;
+                verbatim.set(self.lua, "format", self.text(format)?)?;
                 self.tagged("verbatim_string", Value::Table(verbatim))
             }
             _ => Err(malformed()),
@@ -93,39 +92,39 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a map or a set, as `tag` says.
-    fn entries(&mut self, tag: &str, line: &[u8], depth: usize) -> mlua::Result<Value> {
+    fn entries(&mut self, tag: &str, line: &[u8], depth: usize) -> Result<Value<'a>> {
         let count = self.count(line)?;
-        let table = self.lua.create_table_with_capacity(0, count)?;
+        let table = self.lua.new_table(0, count)?;
         for _ in 0..count {
             let key = self.value(depth)?;
             let value = if tag == "set" { Value::Boolean(true) } else { self.value(depth)? };
             // Lua forbids nil as a key.
             if !key.is_nil() {
-                table.raw_set(key, value)?;
+                table.set(self.lua, key, value)?;
             }
         }
         self.tagged(tag, Value::Table(table))
     }
 
     /// The normalized text of a simple or bulk error.
-    fn error(&mut self, kind: u8, line: &'a [u8]) -> mlua::Result<Vec<u8>> {
+    fn error(&mut self, kind: u8, line: &'a [u8]) -> Result<Vec<u8>> {
         let message = if kind == b'!' { self.body(line)? } else { line };
         Ok(error_reply(&[b"-", message].concat()))
     }
 
     /// The next line's type byte and its text.
-    fn line(&mut self) -> mlua::Result<(u8, &'a [u8])> {
+    fn line(&mut self) -> Result<(u8, &'a [u8])> {
         let end = self.left.iter().position(|byte| *byte == b'\r').ok_or_else(malformed)?;
         let (kind, line) = self.take(end)?.split_first().ok_or_else(malformed)?;
         Ok((*kind, line))
     }
 
-    fn body(&mut self, line: &[u8]) -> mlua::Result<&'a [u8]> {
+    fn body(&mut self, line: &[u8]) -> Result<&'a [u8]> {
         self.take(self.count(line)?)
     }
 
     /// Takes `length` bytes and the line end after them.
-    fn take(&mut self, length: usize) -> mlua::Result<&'a [u8]> {
+    fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         let Some((taken, [b'\r', b'\n', left @ ..])) = self.left.split_at_checked(length) else {
             return Err(malformed());
         };
@@ -134,18 +133,18 @@ impl<'a> Reader<'a> {
     }
 
     /// A number of bytes or elements, which the rest of the reply must be able to hold.
-    fn count(&self, line: &[u8]) -> mlua::Result<usize> {
+    fn count(&self, line: &[u8]) -> Result<usize> {
         let count = parse_integer(line).and_then(|count| usize::try_from(count).ok());
         count.filter(|count| *count <= self.left.len()).ok_or_else(malformed)
     }
 
-    fn text(&self, bytes: &[u8]) -> mlua::Result<Value> {
-        self.lua.create_string(bytes).map(Value::String)
+    fn text(&self, bytes: &[u8]) -> Result<Value<'a>> {
+        self.lua.string(bytes)
     }
 
-    fn tagged(&self, tag: &str, value: Value) -> mlua::Result<Value> {
-        let table = self.lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(tag, value)?;
+    fn tagged(&self, tag: &str, value: Value<'_>) -> Result<Value<'a>> {
+        let table = self.lua.new_table(0, 1)?;
+        table.set(self.lua, tag, value)?;
         Ok(Value::Table(table))
     }
 }

@@ -1,10 +1,12 @@
 //! The `cjson` library. A script may change its settings, for the current run only.
 
 use crate::arguments::{Arguments, metered, type_name};
-use crate::error::{raise, stop};
-use crate::limits::Meter;
+use crate::error::{Error, Result, raise, stop};
+use crate::limits::{HEAP_BYTES_PER_INPUT_BYTE, Meter};
+use crate::lua::{Lua, Table, Value};
 use crate::numbers;
-use mlua::{Error, Lua, MultiValue, Table, Value};
+use crate::stdlib::BUFFER_BYTES;
+use std::borrow::Cow;
 use std::rc::Rc;
 
 /// The `cjson` settings.
@@ -53,66 +55,65 @@ const DEPTH_MAX: i64 = 1000;
 const ESCAPE_CHUNK_BYTES: usize = 4096;
 
 /// The table `cjson`.
-pub(crate) fn table(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
-    let cjson = lua.create_table()?;
+pub(crate) fn table<'l>(lua: &'l Lua<'_>, meter: &Rc<Meter>) -> Result<Table<'l>> {
+    let cjson = lua.new_table(0, 0)?;
     let encode = metered(lua, meter, "encode", |args| {
         args.check(args.len() == 1, 1, "expected 1 argument")?;
-        let (lua, meter) = (args.lua, args.meter);
-        let settings = meter.json.borrow().clone();
-        let mut encoder = Encoder { lua, meter, settings: &settings, to: Vec::new() };
+        let (lua, meter) = (&args.lua, args.meter);
+        let settings = meter.json.borrow();
+        let mut encoder = Encoder { lua, meter, settings: &settings, to: Vec::with_capacity(BUFFER_BYTES) };
         encoder.value(args.value(1), 0)?;
-        lua.create_string(encoder.to)
+        args.push(&encoder.to[..])
     })?;
-    cjson.raw_set("encode", encode)?;
+    cjson.set(lua, "encode", encode)?;
     let decode = metered(lua, meter, "decode", |args| {
         args.check(args.len() == 1, 1, "expected 1 argument")?;
-        let (lua, meter) = (args.lua, args.meter);
-        let settings = meter.json.borrow().clone();
         let text = args.text(1)?;
-        let text = text.as_bytes();
         if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
-            return Err(raise(lua, "JSON parser does not support UTF-16 or UTF-32"));
+            return Err(raise("JSON parser does not support UTF-16 or UTF-32"));
         }
         args.charge_bytes(text.len())?;
+        args.lua.collect_before(text.len() * HEAP_BYTES_PER_INPUT_BYTE);
+        let (lua, meter) = (&args.lua, args.meter);
+        let settings = meter.json.borrow();
         let mut decoder = Decoder { lua, meter, settings: &settings, text: &text, at: 0, depth: 0 };
-        meter.allocating(lua, text.len(), || decoder.document())
+        args.push(decoder.document()?)
     })?;
-    cjson.raw_set("decode", decode)?;
+    cjson.set(lua, "decode", decode)?;
     for (name, set) in SETTERS {
         let function = metered(lua, meter, name, |args| set(args, &mut args.meter.json.borrow_mut()))?;
-        cjson.raw_set(*name, function)?;
+        cjson.set(lua, *name, function)?;
     }
-    cjson.raw_set("null", Value::NULL)?;
-    cjson.raw_set("_NAME", "cjson")?;
-    cjson.raw_set("_VERSION", "2.1.0")?;
+    cjson.set(lua, "null", Value::Null)?;
+    cjson.set(lua, "_NAME", "cjson")?;
+    cjson.set(lua, "_VERSION", "2.1.0")?;
     Ok(cjson)
 }
 
-type Setter = fn(&Arguments<'_>, &mut Settings) -> mlua::Result<MultiValue>;
+type Setter = fn(&Arguments<'_>, &mut Settings) -> Result<()>;
 
 const SETTERS: &[(&str, Setter)] = &[
     ("encode_sparse_array", |given, settings| {
         at_most(given, 3)?;
-        let convert = switch(given, 1, &mut settings.sparse_convert)?;
-        let ratio = bounded(given, 2, &mut settings.sparse_ratio, 0, i64::from(i32::MAX))?;
-        let safe = bounded(given, 3, &mut settings.sparse_safe, 0, i64::from(i32::MAX))?;
-        Ok(MultiValue::from_iter([convert, ratio, safe]))
+        switch(given, 1, &mut settings.sparse_convert)?;
+        bounded(given, 2, &mut settings.sparse_ratio, 0, i64::from(i32::MAX))?;
+        bounded(given, 3, &mut settings.sparse_safe, 0, i64::from(i32::MAX))
     }),
     ("encode_max_depth", |given, settings| {
         at_most(given, 1)?;
-        bounded(given, 1, &mut settings.encode_depth_max, 1, i64::from(i32::MAX)).map(one)
+        bounded(given, 1, &mut settings.encode_depth_max, 1, i64::from(i32::MAX))
     }),
     ("decode_max_depth", |given, settings| {
         at_most(given, 1)?;
-        bounded(given, 1, &mut settings.decode_depth_max, 1, i64::from(i32::MAX)).map(one)
+        bounded(given, 1, &mut settings.decode_depth_max, 1, i64::from(i32::MAX))
     }),
     ("encode_number_precision", |given, settings| {
         at_most(given, 1)?;
-        bounded(given, 1, &mut settings.precision, 1, 14).map(one)
+        bounded(given, 1, &mut settings.precision, 1, 14)
     }),
     ("encode_keep_buffer", |given, settings| {
         at_most(given, 1)?;
-        switch(given, 1, &mut settings.keep_buffer).map(one)
+        switch(given, 1, &mut settings.keep_buffer)
     }),
     ("encode_invalid_numbers", |given, settings| {
         at_most(given, 1)?;
@@ -125,89 +126,83 @@ const SETTERS: &[(&str, Setter)] = &[
                 settings.encode_invalid = [NonFinite::Reject, NonFinite::Literal, NonFinite::Null][chosen];
             }
         }
-        Ok(one(match settings.encode_invalid {
-            NonFinite::Reject => Value::Boolean(false),
-            NonFinite::Literal => Value::Boolean(true),
-            NonFinite::Null => Value::String(given.lua.create_string("null")?),
-        }))
+        match settings.encode_invalid {
+            NonFinite::Reject => given.push(false),
+            NonFinite::Literal => given.push(true),
+            NonFinite::Null => given.push("null"),
+        }
     }),
     ("decode_invalid_numbers", |given, settings| {
         at_most(given, 1)?;
-        switch(given, 1, &mut settings.decode_invalid).map(one)
+        switch(given, 1, &mut settings.decode_invalid)
     }),
 ];
 
-fn one(value: Value) -> MultiValue {
-    MultiValue::from_iter([value])
-}
-
-fn at_most(args: &Arguments<'_>, count: usize) -> Result<(), Error> {
+fn at_most(args: &Arguments<'_>, count: usize) -> Result<()> {
     args.check(args.len() <= count, count + 1, "found too many arguments")
 }
 
-fn bounded(args: &Arguments<'_>, at: usize, setting: &mut i64, min: i64, max: i64) -> mlua::Result<Value> {
+fn bounded(args: &Arguments<'_>, at: usize, setting: &mut i64, min: i64, max: i64) -> Result<()> {
     if !args.is_absent(at) {
         let chosen = args.integer(at)?;
         args.check((min..=max).contains(&chosen), 1, &format!("expected integer between {min} and {max}"))?;
         *setting = chosen;
     }
-    Ok(Value::Integer(*setting))
+    args.push(*setting)
 }
 
-fn switch(args: &Arguments<'_>, at: usize, setting: &mut bool) -> mlua::Result<Value> {
+fn switch(args: &Arguments<'_>, at: usize, setting: &mut bool) -> Result<()> {
     match args.value(at) {
         Value::Nil => {}
-        Value::Boolean(chosen) => *setting = *chosen,
+        Value::Boolean(chosen) => *setting = chosen,
         _ => *setting = option(args, at, &["off", "on"])? == 1,
     }
-    Ok(Value::Boolean(*setting))
+    args.push(*setting)
 }
 
-fn option(args: &Arguments<'_>, at: usize, options: &[&str]) -> Result<usize, Error> {
+fn option(args: &Arguments<'_>, at: usize, options: &[&str]) -> Result<usize> {
     let name = args.text(at)?;
-    args.charge_bytes(name.as_bytes().len())?;
-    let known = options.iter().position(|option| option.as_bytes() == &name.as_bytes()[..]);
-    known.ok_or_else(|| args.bad_argument(at, &format!("invalid option '{}'", name.to_string_lossy())))
+    args.charge_bytes(name.len())?;
+    let known = options.iter().position(|option| option.as_bytes() == &*name);
+    known
+        .ok_or_else(|| args.bad_argument(at, &format!("invalid option '{}'", String::from_utf8_lossy(&name))))
 }
 
 struct Encoder<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     meter: &'a Meter,
     settings: &'a Settings,
     to: Vec<u8>,
 }
 
 impl Encoder<'_> {
-    fn fail(&self, value: &Value, reason: &str) -> Error {
-        raise(self.lua, format!("Cannot serialise {}: {reason}", type_name(value)))
+    fn fail(&self, value: Value<'_>, reason: &str) -> Error {
+        raise(format!("Cannot serialise {}: {reason}", type_name(value)))
     }
 
-    fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
+    fn value(&mut self, value: Value<'_>, depth: i64) -> Result<()> {
         self.meter.charge_value().map_err(stop)?;
         self.meter.check_size(self.to.len()).map_err(stop)?;
         match value {
-            Value::String(text) => self.text(&text.as_bytes())?,
-            Value::Integer(number) => self.number(*number as f64, value)?,
-            Value::Number(number) => self.number(*number, value)?,
-            Value::Boolean(boolean) => self.to.extend_from_slice(if *boolean { b"true" } else { b"false" }),
-            Value::Nil => self.to.extend_from_slice(b"null"),
-            value if *value == Value::NULL => self.to.extend_from_slice(b"null"),
+            Value::String(text) => self.text(text.as_bytes())?,
+            Value::Number(number) => self.number(number, value)?,
+            Value::Boolean(boolean) => self.to.extend_from_slice(if boolean { b"true" } else { b"false" }),
+            Value::Nil | Value::Null => self.to.extend_from_slice(b"null"),
             Value::Table(table) => self.table(table, depth + 1)?,
             value => return Err(self.fail(value, "type not supported")),
         }
         Ok(())
     }
 
-    fn table(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
+    fn table(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         self.meter.check_depth(depth as usize).map_err(stop)?;
         if depth > self.settings.encode_depth_max.min(DEPTH_MAX) {
-            return Err(raise(self.lua, format!("Cannot serialise, excessive nesting ({depth})")));
+            return Err(raise(format!("Cannot serialise, excessive nesting ({depth})")));
         }
         let (mut highest, mut items, mut is_array) = (0.0f64, 0.0f64, true);
-        for pair in table.pairs::<Value, Value>() {
+        for (key, _) in table.pairs(self.lua) {
             self.meter.charge_value().map_err(stop)?;
-            match pair?.0 {
-                Value::Integer(number) if number >= 1 => highest = highest.max(number as f64),
+            match key {
                 Value::Number(number) if number >= 1.0 && number.fract() == 0.0 => {
                     highest = highest.max(number)
                 }
@@ -225,56 +220,50 @@ impl Encoder<'_> {
             && highest > settings.sparse_safe as f64
         {
             if !settings.sparse_convert {
-                return Err(self.fail(&Value::Table(table.clone()), "excessively sparse array"));
+                return Err(self.fail(Value::Table(table), "excessively sparse array"));
             }
             is_array = false;
         }
         if is_array && highest > 0.0 { self.array(table, highest, depth) } else { self.object(table, depth) }
     }
 
-    fn array(&mut self, table: &Table, length: f64, depth: i64) -> mlua::Result<()> {
+    fn array(&mut self, table: Table<'_>, length: f64, depth: i64) -> Result<()> {
         self.to.push(b'[');
         // The C library counts with an `int`.
-        for at in 1..=length.min(f64::from(i32::MAX)) as i64 {
+        for at in 1..=length.min(f64::from(i32::MAX)) as usize {
             if at > 1 {
                 self.to.push(b',');
             }
-            self.value(&table.raw_get::<Value>(at)?, depth)?;
+            self.value(table.at(self.lua, at), depth)?;
         }
         self.to.push(b']');
         Ok(())
     }
 
-    fn object(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
+    fn object(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         self.to.push(b'{');
         let mut is_first = true;
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
+        for (key, value) in table.pairs(self.lua) {
             if !std::mem::take(&mut is_first) {
                 self.to.push(b',');
             }
-            match &key {
-                Value::Integer(number) => {
-                    self.to.push(b'"');
-                    self.number(*number as f64, &key)?;
-                    self.to.push(b'"');
-                }
+            match key {
                 Value::Number(number) => {
                     self.to.push(b'"');
-                    self.number(*number, &key)?;
+                    self.number(number, key)?;
                     self.to.push(b'"');
                 }
-                Value::String(text) => self.text(&text.as_bytes())?,
+                Value::String(text) => self.text(text.as_bytes())?,
                 key => return Err(self.fail(key, "table key must be a number or string")),
             }
             self.to.push(b':');
-            self.value(&value, depth)?;
+            self.value(value, depth)?;
         }
         self.to.push(b'}');
         Ok(())
     }
 
-    fn number(&mut self, number: f64, value: &Value) -> mlua::Result<()> {
+    fn number(&mut self, number: f64, value: Value<'_>) -> Result<()> {
         if !number.is_finite() {
             match self.settings.encode_invalid {
                 NonFinite::Reject => return Err(self.fail(value, "must not be NaN or Inf")),
@@ -289,12 +278,12 @@ impl Encoder<'_> {
                 }
             }
         }
-        let written = numbers::format_general(number, self.settings.precision as usize);
-        self.to.extend_from_slice(written.as_bytes());
-        self.meter.charge_growth(self.to.len(), written.len()).map_err(stop)
+        let before = self.to.len();
+        numbers::push_general(&mut self.to, number, self.settings.precision as usize);
+        self.meter.charge_growth(self.to.len(), self.to.len() - before).map_err(stop)
     }
 
-    fn text(&mut self, text: &[u8]) -> mlua::Result<()> {
+    fn text(&mut self, text: &[u8]) -> Result<()> {
         self.to.push(b'"');
         for chunk in text.chunks(ESCAPE_CHUNK_BYTES) {
             let before = self.to.len();
@@ -305,8 +294,13 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn escape(&mut self, text: &[u8]) {
-        for &byte in text {
+    fn escape(&mut self, mut text: &[u8]) {
+        while let Some(at) =
+            text.iter().position(|byte| matches!(byte, 0..=0x1f | b'"' | b'\\' | b'/' | 0x7f))
+        {
+            self.to.extend_from_slice(&text[..at]);
+            let byte = text[at];
+            text = &text[at + 1..];
             let escaped: &[u8] = match byte {
                 b'"' => b"\\\"",
                 b'\\' => b"\\\\",
@@ -316,26 +310,23 @@ impl Encoder<'_> {
                 10 => b"\\n",
                 12 => b"\\f",
                 13 => b"\\r",
-                0..=0x1f | 0x7f => {
-                    self.to.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
-                    continue;
-                }
                 _ => {
-                    self.to.push(byte);
-                    continue;
+                    let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+                    &[b'\\', b'u', b'0', b'0', digit(byte >> 4), digit(byte & 0xf)]
                 }
             };
             self.to.extend_from_slice(escaped);
         }
+        self.to.extend_from_slice(text);
     }
 }
 
-enum Token {
+enum Token<'a> {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    Text(Vec<u8>),
+    Text(Cow<'a, [u8]>),
     Number(f64),
     Boolean(bool),
     Null,
@@ -345,7 +336,7 @@ enum Token {
     Bad(&'static str),
 }
 
-impl Token {
+impl Token<'_> {
     /// The token's name in error messages.
     fn name(&self) -> &'static str {
         match self {
@@ -366,7 +357,7 @@ impl Token {
 }
 
 struct Decoder<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     meter: &'a Meter,
     settings: &'a Settings,
     text: &'a [u8],
@@ -374,8 +365,8 @@ struct Decoder<'a> {
     depth: i64,
 }
 
-impl Decoder<'_> {
-    fn document(&mut self) -> mlua::Result<Value> {
+impl<'a> Decoder<'a> {
+    fn document(&mut self) -> Result<Value<'a>> {
         let first = self.token();
         let value = self.value(first)?;
         match self.token() {
@@ -384,38 +375,38 @@ impl Decoder<'_> {
         }
     }
 
-    fn unexpected(&self, wanted: &str, (found, at): &(Token, usize)) -> Error {
+    fn unexpected(&self, wanted: &str, (found, at): &(Token<'a>, usize)) -> Error {
         let (found, at) = (found.name(), at + 1);
-        raise(self.lua, format!("Expected {wanted} but found {found} at character {at}"))
+        raise(format!("Expected {wanted} but found {found} at character {at}"))
     }
 
-    fn value(&mut self, token: (Token, usize)) -> mlua::Result<Value> {
+    fn value(&mut self, token: (Token<'a>, usize)) -> Result<Value<'a>> {
         self.meter.charge_value().map_err(stop)?;
         match token.0 {
-            Token::Text(text) => self.lua.create_string(text).map(Value::String),
+            Token::Text(text) => self.lua.string(&text),
             Token::Number(number) => Ok(Value::Number(number)),
             Token::Boolean(boolean) => Ok(Value::Boolean(boolean)),
             Token::ObjectBegin => self.object(),
             Token::ArrayBegin => self.array(),
-            Token::Null => Ok(Value::NULL),
+            Token::Null => Ok(Value::Null),
             _ => Err(self.unexpected("value", &token)),
         }
     }
 
-    fn descend(&mut self) -> Result<(), Error> {
+    fn descend(&mut self) -> Result<()> {
         self.depth += 1;
         self.meter.check_depth(self.depth as usize).map_err(stop)?;
         if self.depth > self.settings.decode_depth_max.min(DEPTH_MAX) {
             let (depth, at) = (self.depth, self.at);
             let reason = format!("Found too many nested data structures ({depth}) at character {at}");
-            return Err(raise(self.lua, reason));
+            return Err(raise(reason));
         }
         Ok(())
     }
 
-    fn object(&mut self) -> mlua::Result<Value> {
+    fn object(&mut self) -> Result<Value<'a>> {
         self.descend()?;
-        let table = self.lua.create_table()?;
+        let table = self.lua.new_table(0, 0)?;
         let mut token = self.token();
         if !matches!(token.0, Token::ObjectEnd) {
             loop {
@@ -428,7 +419,7 @@ impl Decoder<'_> {
                 }
                 let next = self.token();
                 let value = self.value(next)?;
-                table.raw_set(self.lua.create_string(key)?, value)?;
+                table.set(self.lua, &*key, value)?;
                 match self.token() {
                     (Token::ObjectEnd, _) => break,
                     (Token::Comma, _) => token = self.token(),
@@ -440,14 +431,14 @@ impl Decoder<'_> {
         Ok(Value::Table(table))
     }
 
-    fn array(&mut self) -> mlua::Result<Value> {
+    fn array(&mut self) -> Result<Value<'a>> {
         self.descend()?;
-        let table = self.lua.create_table()?;
+        let table = self.lua.new_table(0, 0)?;
         let mut token = self.token();
         if !matches!(token.0, Token::ArrayEnd) {
             for at in 1.. {
                 let value = self.value(token)?;
-                table.raw_seti(at, value)?;
+                table.set_at(self.lua, at, value)?;
                 match self.token() {
                     (Token::ArrayEnd, _) => break,
                     (Token::Comma, _) => token = self.token(),
@@ -460,7 +451,7 @@ impl Decoder<'_> {
     }
 
     /// The next token, and where it begins.
-    fn token(&mut self) -> (Token, usize) {
+    fn token(&mut self) -> (Token<'a>, usize) {
         while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
         }
@@ -502,7 +493,7 @@ impl Decoder<'_> {
         (token, begin)
     }
 
-    fn number_token(&mut self) -> (Token, usize) {
+    fn number_token(&mut self) -> (Token<'a>, usize) {
         let begin = self.at;
         match numbers::parse_prefix(&self.text[begin..]) {
             Some((number, taken)) => {
@@ -513,10 +504,19 @@ impl Decoder<'_> {
         }
     }
 
-    fn text_token(&mut self) -> (Token, usize) {
+    fn text_token(&mut self) -> (Token<'a>, usize) {
         let begin = self.at;
         self.at += 1;
-        let mut text = Vec::new();
+        // A string without escapes needs no copy.
+        let rest = &self.text[self.at..];
+        let plain =
+            &rest[..rest.iter().position(|byte| matches!(byte, 0 | b'"' | b'\\')).unwrap_or(rest.len())];
+        self.at += plain.len();
+        if rest.get(plain.len()) == Some(&b'"') {
+            self.at += 1;
+            return (Token::Text(plain.into()), begin);
+        }
+        let mut text = plain.to_vec();
         loop {
             match self.text.get(self.at) {
                 None | Some(0) => return (Token::Bad("unexpected end of string"), self.at),
@@ -546,7 +546,7 @@ impl Decoder<'_> {
             self.at += 2;
         }
         self.at += 1;
-        (Token::Text(text), begin)
+        (Token::Text(text.into()), begin)
     }
 
     /// Decodes a `\u` escape, or a surrogate pair of two, and advances past it.

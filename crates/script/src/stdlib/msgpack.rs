@@ -1,10 +1,12 @@
 //! `cmsgpack`: MessagePack.
 
-use crate::arguments::{Arguments, metered};
-use crate::error::{raise, stop};
-use crate::limits::Meter;
-use crate::stdlib::VALUES_MAX;
-use mlua::{Error, Lua, MultiValue, Table, Value};
+use crate::arguments::{Arguments, add, metered};
+use crate::error::{Result, raise, stop};
+use crate::limits::{HEAP_BYTES_PER_INPUT_BYTE, Meter};
+use crate::lua::{Lua, Table, Value};
+use crate::numbers::as_integer;
+use crate::stdlib::{BUFFER_BYTES, VALUES_MAX};
+use smallvec::SmallVec;
 use std::rc::Rc;
 
 /// The maximum depth of packed tables. Deeper tables are packed as nil.
@@ -14,9 +16,9 @@ const DEPTH_MAX: usize = 16;
 const UNPACK_DEPTH_MAX: usize = 1000;
 
 /// The table `cmsgpack`.
-pub(crate) fn table(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    library.raw_set("pack", metered(lua, meter, "pack", pack)?)?;
+pub(crate) fn table<'l>(lua: &'l Lua<'_>, meter: &Rc<Meter>) -> Result<Table<'l>> {
+    let library = lua.new_table(0, 0)?;
+    add(lua, library, meter, "pack", pack)?;
     for (name, kind) in [("unpack", Kind::All), ("unpack_one", Kind::One), ("unpack_limit", Kind::Limit)] {
         let function = metered(lua, meter, name, move |args| {
             let (limit, offset) = match kind {
@@ -26,12 +28,12 @@ pub(crate) fn table(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
             };
             unpack(args, limit, offset)
         })?;
-        library.raw_set(name, function)?;
+        library.set(lua, name, function)?;
     }
-    library.raw_set("_NAME", "cmsgpack")?;
-    library.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
-    library.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
-    library.raw_set("_DESCRIPTION", "MessagePack C implementation for Lua")?;
+    library.set(lua, "_NAME", "cmsgpack")?;
+    library.set(lua, "_VERSION", "lua-cmsgpack 0.4.0")?;
+    library.set(lua, "_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
+    library.set(lua, "_DESCRIPTION", "MessagePack C implementation for Lua")?;
     Ok(library)
 }
 
@@ -43,27 +45,27 @@ enum Kind {
 }
 
 /// Packs one value, as a partial result for another run.
-pub(crate) fn pack_value(meter: &Meter, value: &Value, to: &mut Vec<u8>) -> mlua::Result<()> {
-    push(meter, value, 0, to)
+pub(crate) fn pack_value(lua: &Lua<'_>, meter: &Meter, value: Value<'_>, to: &mut Vec<u8>) -> Result<()> {
+    push(lua, meter, value, 0, to)
 }
 
 /// The value that [`pack_value`] has written.
-pub(crate) fn unpack_value(lua: &Lua, meter: &Meter, bytes: &[u8]) -> mlua::Result<Value> {
+pub(crate) fn unpack_value<'a>(lua: &'a Lua<'_>, meter: &'a Meter, bytes: &'a [u8]) -> Result<Value<'a>> {
     Cursor { lua, meter, left: bytes }.value(UNPACK_DEPTH_MAX)
 }
 
-fn pack(args: &Arguments<'_>) -> mlua::Result<mlua::LuaString> {
+fn pack(args: &mut Arguments<'_>) -> Result<()> {
     if args.len() == 0 {
         return Err(args.bad_argument(0, "MessagePack pack needs input."));
     }
-    let mut packed = Vec::new();
+    let mut packed = Vec::with_capacity(BUFFER_BYTES);
     for value in args.all() {
-        push(args.meter, value, 0, &mut packed)?;
+        push(&args.lua, args.meter, value, 0, &mut packed)?;
     }
-    args.lua.create_string(packed)
+    args.push(&packed[..])
 }
 
-fn push(meter: &Meter, value: &Value, depth: usize, to: &mut Vec<u8>) -> mlua::Result<()> {
+fn push(lua: &Lua<'_>, meter: &Meter, value: Value<'_>, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     meter.charge_value().map_err(stop)?;
     meter.check_size(to.len()).map_err(stop)?;
     match value {
@@ -71,23 +73,21 @@ fn push(meter: &Meter, value: &Value, depth: usize, to: &mut Vec<u8>) -> mlua::R
             let text = text.as_bytes();
             push_length(to, text.len(), [0xa0, 31, 0xd9, 0xda, 0xdb]);
             meter.charge_growth(to.len() + text.len(), text.len()).map_err(stop)?;
-            to.extend_from_slice(&text);
+            to.extend_from_slice(text);
         }
-        Value::Boolean(boolean) => to.push(if *boolean { 0xc3 } else { 0xc2 }),
-        Value::Integer(number) => push_integer(to, *number),
-        Value::Number(number) => push_number(to, *number),
-        Value::Table(table) if depth < DEPTH_MAX => push_table(meter, table, depth, to)?,
+        Value::Boolean(boolean) => to.push(if boolean { 0xc3 } else { 0xc2 }),
+        Value::Number(number) => push_number(to, number),
+        Value::Table(table) if depth < DEPTH_MAX => push_table(lua, meter, table, depth, to)?,
         _ => to.push(0xc0),
     }
     Ok(())
 }
 
-fn push_table(meter: &Meter, table: &Table, depth: usize, to: &mut Vec<u8>) -> mlua::Result<()> {
-    // Iterate twice instead of collecting: Rust can hold only a limited number of Lua values.
+fn push_table(lua: &Lua<'_>, meter: &Meter, table: Table<'_>, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     let (mut is_array, mut highest, mut count) = (true, 0.0f64, 0);
-    for pair in table.pairs::<Value, Value>() {
-        match pair?.0 {
-            Value::Integer(number) if number > 0 => highest = highest.max(number as f64),
+    for (key, _) in table.pairs(lua) {
+        match key {
+            Value::Number(number) if as_integer(number) > Some(0) => highest = highest.max(number),
             _ => is_array = false,
         }
         meter.charge(1).map_err(stop)?;
@@ -96,14 +96,13 @@ fn push_table(meter: &Meter, table: &Table, depth: usize, to: &mut Vec<u8>) -> m
     if is_array && highest == count as f64 {
         push_length(to, count, [0x90, 15, 0, 0xdc, 0xdd]);
         for at in 1..=count {
-            push(meter, &table.raw_get::<Value>(at)?, depth + 1, to)?;
+            push(lua, meter, table.at(lua, at), depth + 1, to)?;
         }
     } else {
         push_length(to, count, [0x80, 15, 0, 0xde, 0xdf]);
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            push(meter, &key, depth + 1, to)?;
-            push(meter, &value, depth + 1, to)?;
+        for (key, value) in table.pairs(lua) {
+            push(lua, meter, key, depth + 1, to)?;
+            push(lua, meter, value, depth + 1, to)?;
         }
     }
     Ok(())
@@ -126,8 +125,9 @@ fn push_length(to: &mut Vec<u8>, length: usize, [within, bound, one, two, four]:
 }
 
 fn push_number(to: &mut Vec<u8>, number: f64) {
-    if number.fract() == 0.0 && number >= -(2f64.powi(63)) && number < 2f64.powi(63) {
-        push_integer(to, number as i64);
+    // Adding zero turns a negative zero into zero.
+    if let Some(integer) = as_integer(number + 0.0) {
+        push_integer(to, integer);
     } else if f64::from(number as f32) == number {
         to.push(0xca);
         to.extend((number as f32).to_be_bytes());
@@ -155,64 +155,64 @@ fn push_integer(to: &mut Vec<u8>, number: i64) {
 
 /// The decoder's remaining input.
 struct Cursor<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     meter: &'a Meter,
     left: &'a [u8],
 }
 
 impl<'a> Cursor<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], Error> {
+    fn take(&mut self, count: usize) -> Result<&'a [u8]> {
         let Some((taken, left)) = self.left.split_at_checked(count) else {
-            return Err(raise(self.lua, "Missing bytes in input."));
+            return Err(raise("Missing bytes in input."));
         };
         self.left = left;
         Ok(taken)
     }
 
-    fn unsigned(&mut self, bytes: usize) -> Result<u64, Error> {
+    fn unsigned(&mut self, bytes: usize) -> Result<u64> {
         Ok(self.take(bytes)?.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte)))
     }
 
-    fn signed(&mut self, bytes: usize) -> Result<i64, Error> {
+    fn signed(&mut self, bytes: usize) -> Result<i64> {
         let unused = 64 - 8 * bytes as u32;
         Ok((self.unsigned(bytes)? << unused).cast_signed() >> unused)
     }
 
-    fn text(&mut self, length: u64) -> Result<Value, Error> {
+    fn text(&mut self, length: u64) -> Result<Value<'a>> {
         let bytes = self.take(length as usize)?;
         self.meter.charge_growth(bytes.len(), bytes.len()).map_err(stop)?;
-        self.lua.create_string(bytes).map(Value::String)
+        self.lua.string(bytes)
     }
 
-    fn array(&mut self, length: u64, depth: usize) -> Result<Value, Error> {
-        let table = self.lua.create_table()?;
+    fn array(&mut self, length: u64, depth: usize) -> Result<Value<'a>> {
+        let table = self.lua.new_table(0, 0)?;
         for at in 1..=length {
             let value = self.value(depth)?;
-            table.raw_seti(at as usize, value)?;
+            table.set_at(self.lua, at as usize, value)?;
         }
         Ok(Value::Table(table))
     }
 
-    fn map(&mut self, length: u64, depth: usize) -> Result<Value, Error> {
-        let table = self.lua.create_table()?;
+    fn map(&mut self, length: u64, depth: usize) -> Result<Value<'a>> {
+        let table = self.lua.new_table(0, 0)?;
         for _ in 0..length {
             let (key, value) = (self.value(depth)?, self.value(depth)?);
             match &key {
-                Value::Nil => return Err(raise(self.lua, "table index is nil")),
+                Value::Nil => return Err(raise("table index is nil")),
                 Value::Number(number) if number.is_nan() => {
-                    return Err(raise(self.lua, "table index is NaN"));
+                    return Err(raise("table index is NaN"));
                 }
-                _ => table.raw_set(key, value)?,
+                _ => table.set(self.lua, key, value)?,
             }
         }
         Ok(Value::Table(table))
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, Error> {
+    fn value(&mut self, depth: usize) -> Result<Value<'a>> {
         self.meter.charge_value().map_err(stop)?;
         self.meter.check_depth(UNPACK_DEPTH_MAX - depth).map_err(stop)?;
         let Some(depth) = depth.checked_sub(1) else {
-            return Err(raise(self.lua, "too many nested values in input."));
+            return Err(raise("too many nested values in input."));
         };
         let first = self.take(1)?[0];
         Ok(match first {
@@ -262,38 +262,39 @@ impl<'a> Cursor<'a> {
                 let length = self.unsigned(4)?;
                 self.map(length, depth)?
             }
-            _ => return Err(raise(self.lua, "Bad data format in input.")),
+            _ => return Err(raise("Bad data format in input.")),
         })
     }
 }
 
-fn unpack(args: &Arguments<'_>, limit: i64, offset: i64) -> mlua::Result<MultiValue> {
+fn unpack(args: &mut Arguments<'_>, limit: i64, offset: i64) -> Result<()> {
     let input = args.text(1)?;
-    let input = input.as_bytes();
     let all = limit == 0 && offset == 0;
     if offset < 0 || limit < 0 {
         let length = input.len();
         let reason = format!("Invalid request to unpack with offset of {offset} and limit of {length}.");
-        return Err(raise(args.lua, reason));
+        return Err(raise(reason));
     }
     let Some(rest) = input.get(offset as usize..) else {
         let reason = format!("Start offset {offset} greater than input length {}.", input.len());
-        return Err(raise(args.lua, reason));
+        return Err(raise(reason));
     };
     let limit = if all { i64::MAX } else { limit };
-    let mut cursor = Cursor { lua: args.lua, meter: args.meter, left: rest };
-    let mut values = Vec::new();
+    if all {
+        args.lua.collect_before(rest.len() * HEAP_BYTES_PER_INPUT_BYTE);
+    }
+    let mut cursor = Cursor { lua: &args.lua, meter: args.meter, left: rest };
+    let mut values = SmallVec::<_, 4>::new();
     while !cursor.left.is_empty() && (values.len() as i64) < limit {
         if values.len() >= VALUES_MAX {
             let reason =
                 "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
-            return Err(raise(args.lua, reason));
+            return Err(raise(reason));
         }
-        values.push(args.meter.allocating(args.lua, rest.len(), || cursor.value(UNPACK_DEPTH_MAX))?);
+        values.push(cursor.value(UNPACK_DEPTH_MAX)?);
     }
     if !all {
-        let next = if cursor.left.is_empty() { -1 } else { (input.len() - cursor.left.len()) as i64 };
-        values.insert(0, Value::Integer(next));
+        args.push(if cursor.left.is_empty() { -1 } else { (input.len() - cursor.left.len()) as i64 })?;
     }
-    Ok(values.into_iter().collect())
+    values.into_iter().try_for_each(|value| args.push(value))
 }

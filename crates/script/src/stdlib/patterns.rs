@@ -2,13 +2,12 @@
 //! exponential time on a short string, where no hook interrupts them, and can recurse without bound. The
 //! reimplementations charge every step to the script's instruction budget, and limit their depth.
 
-use crate::arguments::{Arguments, metered, type_name};
-use crate::error::{ScriptError, raise, stop};
+use crate::arguments::{Arguments, add, as_text, metered, type_name};
+use crate::error::{Result, raise, rethrow, stop};
 use crate::limits::{BYTES_PER_INSTRUCTION, COPIED_BYTES_PER_INSTRUCTION, Meter};
-use crate::redis::ExecutionState;
-use crate::sandbox::pcall_result;
-use crate::stdlib::compare;
-use mlua::{Error, Function, Lua, LuaString, MultiValue, Table, Value};
+use crate::lua::{Lua, Table, Value};
+use crate::stdlib::{BUFFER_BYTES, compare};
+use resp::number::push_integer;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -24,37 +23,45 @@ const STEPS_PER_CHARGE: usize = 1024;
 /// Bytes of a set (`[a-z]`) scanned per charged step.
 const SET_BYTES_PER_STEP: usize = 8;
 
-/// Replaces the pattern functions of `string`. `pcall` is Lua's own, and `iterator` is the prelude's.
-pub(crate) fn add<H: 'static>(
-    lua: &Lua,
-    string: &Table,
-    meter: &Rc<Meter>,
-    execution: &Rc<ExecutionState<H>>,
-    pcall: &Function,
-    iterator: Function,
-) -> mlua::Result<()> {
+/// The cost of calling the iterator of `string.gmatch`, beside its matching.
+const ITERATION_COST: u64 = 8;
+
+/// Replaces the pattern functions of `string`.
+pub(crate) fn replace(lua: &Lua<'_>, string: Table<'_>, meter: &Rc<Meter>) -> Result<()> {
     for (name, finds) in [("find", true), ("match", false)] {
-        string.raw_set(name, metered(lua, meter, name, move |args| find(args, finds))?)?;
+        add(lua, string, meter, name, move |args| find(args, finds))?;
     }
-    let iter_meter = Rc::clone(meter);
+    let iterator = lua.root(metered(lua, meter, "gmatch", next_match)?)?;
     let gmatch = metered(lua, meter, "gmatch", move |args| {
-        let (text, pattern) = (args.text(1)?, args.text(2)?);
-        iterator.call::<Function>((next_match(args.lua, &iter_meter)?, text, pattern))
-    })?;
-    string.raw_set("gmatch", &gmatch)?;
-    string.raw_set("gfind", gmatch)?;
-    let (execution, pcall) = (Rc::clone(execution), pcall.clone());
-    let gsub = metered(lua, meter, "gsub", move |args| {
-        let replacer = Gsub { args, pcall: &pcall };
-        match replacer.run(args.meter) {
-            Err(Raised::Error(error)) => Err(error),
-            Err(Raised::Value(value)) => {
-                Err(pcall_result(&execution, (false, value)).err().unwrap_or(ScriptError::Stashed.into()))
+        let (lua, progress) = (&args.lua, args.lua.new_table(3, 0)?);
+        for at in 1..=2 {
+            match args.value(at) {
+                text @ Value::String(_) => progress.set_at(lua, at, text)?,
+                _ => progress.set_at(lua, at, &*args.text(at)?)?,
             }
-            Ok(replaced) => Ok(replaced),
         }
+        progress.set_at(lua, 3, 0.0)?;
+        args.push(lua.bind(lua.get(iterator), Value::Table(progress))?)
     })?;
-    string.raw_set("gsub", gsub)
+    string.set(lua, "gmatch", gmatch)?;
+    string.set(lua, "gfind", gmatch)?;
+    add(lua, string, meter, "gsub", gsub)
+}
+
+/// The value of a capture.
+enum Capture<'a> {
+    Text(&'a [u8]),
+    /// A position in the text, counted from 1.
+    Position(usize),
+}
+
+impl Capture<'_> {
+    fn push(self, lua: &Lua<'_>) -> Result<()> {
+        match self {
+            Self::Text(text) => lua.push(text),
+            Self::Position(at) => lua.push(at),
+        }
+    }
 }
 
 /// The length, or special kind, of a capture.
@@ -70,7 +77,6 @@ enum CaptureLen {
 
 /// The state of matching one pattern against one string.
 struct Matcher<'a> {
-    lua: &'a Lua,
     meter: &'a Meter,
     text: &'a [u8],
     pattern: &'a [u8],
@@ -88,25 +94,21 @@ impl Drop for Matcher<'_> {
 }
 
 impl<'a> Matcher<'a> {
-    fn new(lua: &'a Lua, meter: &'a Meter, text: &'a [u8], pattern: &'a [u8]) -> Self {
+    fn new(meter: &'a Meter, text: &'a [u8], pattern: &'a [u8]) -> Self {
         // A NUL ends the pattern, as in C.
         let end = pattern.iter().position(|byte| *byte == 0).unwrap_or(pattern.len());
         let captures = [(0, CaptureLen::Open); CAPTURES_MAX];
         let steps = Cell::new(end / BYTES_PER_INSTRUCTION);
-        Self { lua, meter, text, pattern: &pattern[..end], captures, level: 0, steps }
+        Self { meter, text, pattern: &pattern[..end], captures, level: 0, steps }
     }
 
     /// Where a match that begins at `begin` ends, if there is one.
-    fn matches_at(&mut self, begin: usize, anchored: bool) -> Result<Option<usize>, Error> {
+    fn matches_at(&mut self, begin: usize, anchored: bool) -> Result<Option<usize>> {
         self.level = 0;
         self.run(begin, usize::from(anchored), DEPTH_MAX)
     }
 
-    fn fail(&self, reason: &str) -> Error {
-        raise(self.lua, reason)
-    }
-
-    fn step(&self) -> Result<(), Error> {
+    fn step(&self) -> Result<()> {
         self.add_steps(1);
         if self.steps.get() >= STEPS_PER_CHARGE {
             self.meter.charge(self.steps.take() as u64).map_err(stop)?;
@@ -124,8 +126,8 @@ impl<'a> Matcher<'a> {
     }
 
     /// Matches the pattern from `p` on with the text from `s` on.
-    fn run(&mut self, mut s: usize, mut p: usize, depth: usize) -> Result<Option<usize>, Error> {
-        let Some(depth) = depth.checked_sub(1) else { return Err(self.fail("pattern too complex")) };
+    fn run(&mut self, mut s: usize, mut p: usize, depth: usize) -> Result<Option<usize>> {
+        let Some(depth) = depth.checked_sub(1) else { return Err(raise("pattern too complex")) };
         loop {
             self.step()?;
             match (self.at(p), self.at(p + 1)) {
@@ -168,9 +170,9 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn open(&mut self, s: usize, p: usize, length: CaptureLen, depth: usize) -> Result<Option<usize>, Error> {
+    fn open(&mut self, s: usize, p: usize, length: CaptureLen, depth: usize) -> Result<Option<usize>> {
         if self.level >= CAPTURES_MAX {
-            return Err(self.fail("too many captures"));
+            return Err(raise("too many captures"));
         }
         self.captures[self.level] = (s, length);
         self.level += 1;
@@ -181,9 +183,9 @@ impl<'a> Matcher<'a> {
         Ok(found)
     }
 
-    fn close(&mut self, s: usize, p: usize, depth: usize) -> Result<Option<usize>, Error> {
+    fn close(&mut self, s: usize, p: usize, depth: usize) -> Result<Option<usize>> {
         let open = self.captures[..self.level].iter().rposition(|(_, length)| *length == CaptureLen::Open);
-        let Some(open) = open else { return Err(self.fail("invalid pattern capture")) };
+        let Some(open) = open else { return Err(raise("invalid pattern capture")) };
         self.captures[open].1 = CaptureLen::Bytes(s - self.captures[open].0);
         let found = self.run(s, p, depth)?;
         if found.is_none() {
@@ -193,7 +195,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Greedy repetition (`*`, `+`): matches as many as possible, then backtracks.
-    fn max_expand(&mut self, s: usize, p: usize, end: usize, depth: usize) -> Result<Option<usize>, Error> {
+    fn max_expand(&mut self, s: usize, p: usize, end: usize, depth: usize) -> Result<Option<usize>> {
         let mut count = 0;
         while self.matches_byte(s + count, p, end) {
             self.step()?;
@@ -211,13 +213,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Lazy repetition (`-`): matches as few as possible.
-    fn min_expand(
-        &mut self,
-        mut s: usize,
-        p: usize,
-        end: usize,
-        depth: usize,
-    ) -> Result<Option<usize>, Error> {
+    fn min_expand(&mut self, mut s: usize, p: usize, end: usize, depth: usize) -> Result<Option<usize>> {
         loop {
             if let Some(found) = self.run(s, end + 1, depth)? {
                 return Ok(Some(found));
@@ -230,9 +226,9 @@ impl<'a> Matcher<'a> {
     }
 
     /// `%bxy`: matches from an x to its balancing y.
-    fn balance(&mut self, s: usize, p: usize) -> Result<Option<usize>, Error> {
+    fn balance(&mut self, s: usize, p: usize) -> Result<Option<usize>> {
         let (Some(opens), Some(closes)) = (self.at(p), self.at(p + 1)) else {
-            return Err(self.fail("unbalanced pattern"));
+            return Err(raise("unbalanced pattern"));
         };
         if self.text.get(s) != Some(&opens) {
             return Ok(None);
@@ -254,9 +250,9 @@ impl<'a> Matcher<'a> {
     }
 
     /// `%f[set]`: matches at a transition into the set. Returns the pattern position after it.
-    fn frontier(&self, s: usize, p: usize) -> Result<Option<usize>, Error> {
+    fn frontier(&self, s: usize, p: usize) -> Result<Option<usize>> {
         if self.at(p) != Some(b'[') {
-            return Err(self.fail("missing '[' after '%f' in pattern"));
+            return Err(raise("missing '[' after '%f' in pattern"));
         }
         let end = self.class_end(p)?;
         let before = if s == 0 { 0 } else { self.text[s - 1] };
@@ -266,11 +262,11 @@ impl<'a> Matcher<'a> {
     }
 
     /// `%1` to `%9`: matches the text of an earlier capture.
-    fn back_reference(&self, s: usize, digit: u8) -> Result<Option<usize>, Error> {
+    fn back_reference(&self, s: usize, digit: u8) -> Result<Option<usize>> {
         let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
         let captured = self.captures[..self.level].get(index).copied();
         let Some((begin, length)) = captured.filter(|(_, length)| *length != CaptureLen::Open) else {
-            return Err(self.fail("invalid capture index"));
+            return Err(raise("invalid capture index"));
         };
         // A position capture never matches: C gives it an impossible length.
         let CaptureLen::Bytes(length) = length else { return Ok(None) };
@@ -279,10 +275,10 @@ impl<'a> Matcher<'a> {
     }
 
     /// The pattern position after the class that starts at `p`.
-    fn class_end(&self, p: usize) -> Result<usize, Error> {
+    fn class_end(&self, p: usize) -> Result<usize> {
         match self.at(p) {
             Some(b'%') => match self.at(p + 1) {
-                None => Err(self.fail("malformed pattern (ends with '%')")),
+                None => Err(raise("malformed pattern (ends with '%')")),
                 Some(_) => Ok(p + 2),
             },
             Some(b'[') => {
@@ -292,7 +288,7 @@ impl<'a> Matcher<'a> {
                 }
                 loop {
                     match self.at(at) {
-                        None => return Err(self.fail("malformed pattern (missing ']')")),
+                        None => return Err(raise("malformed pattern (missing ']')")),
                         Some(b'%') if self.at(at + 1).is_some() => at += 2,
                         Some(_) => at += 1,
                     }
@@ -348,28 +344,23 @@ impl<'a> Matcher<'a> {
     }
 
     /// The value of capture `index`. Without any captures, index 0 is the whole match.
-    fn capture(&self, index: usize, begin: usize, end: usize) -> Result<Value, Error> {
-        let text = |bytes: &[u8]| {
-            self.add_steps(bytes.len() / COPIED_BYTES_PER_INSTRUCTION);
-            self.lua.create_string(bytes).map(Value::String)
+    fn capture(&self, index: usize, begin: usize, end: usize) -> Result<Capture<'a>> {
+        let text = match self.captures[..self.level].get(index) {
+            None if index == 0 => &self.text[begin..end],
+            None => return Err(raise("invalid capture index")),
+            Some(&(at, CaptureLen::Position)) => return Ok(Capture::Position(at + 1)),
+            Some(&(at, CaptureLen::Bytes(length))) => &self.text[at..at + length],
+            Some((_, CaptureLen::Open)) => return Err(raise("unfinished capture")),
         };
-        if index >= self.level {
-            if index == 0 {
-                return text(&self.text[begin..end]);
-            }
-            return Err(self.fail("invalid capture index"));
-        }
-        match self.captures[index] {
-            (at, CaptureLen::Position) => Ok(Value::Integer(at as i64 + 1)),
-            (at, CaptureLen::Bytes(length)) => text(&self.text[at..at + length]),
-            (_, CaptureLen::Open) => Err(self.fail("unfinished capture")),
-        }
+        self.add_steps(text.len() / COPIED_BYTES_PER_INSTRUCTION);
+        Ok(Capture::Text(text))
     }
 
-    fn all_captures(&self, whole: Option<(usize, usize)>) -> Result<Vec<Value>, Error> {
+    /// Pushes all captures. If there are none, pushes the `whole` match, if that is given.
+    fn push_captures(&self, lua: &Lua<'_>, whole: Option<(usize, usize)>) -> Result<()> {
         let (begin, end) = whole.unwrap_or((0, 0));
         let count = if self.level == 0 && whole.is_some() { 1 } else { self.level };
-        (0..count).map(|index| self.capture(index, begin, end)).collect()
+        (0..count).try_for_each(|index| self.capture(index, begin, end)?.push(lua))
     }
 }
 
@@ -392,45 +383,40 @@ fn is_of_class(byte: u8, class: u8) -> bool {
 }
 
 /// `string.find` and `string.match`.
-fn find(args: &Arguments<'_>, finds: bool) -> mlua::Result<MultiValue> {
+fn find(args: &Arguments<'_>, finds: bool) -> Result<()> {
     let meter = args.meter;
     let (text, pattern) = (args.text(1)?, args.text(2)?);
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let init = args.integer_or(3, 1)?;
     let begin = if init < 0 { (init + text.len() as i64).max(0) } else { init.max(1) - 1 };
     let begin = (begin as usize).min(text.len());
-    let number = |pos: usize| Value::Integer(pos as i64);
     let is_plain = !matches!(args.value(4), Value::Nil | Value::Boolean(false));
     args.charge_bytes(if is_plain { 0 } else { pattern.len() })?;
-    if finds && (is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte))) {
-        let found = position(meter, &text[begin..], &pattern)?.map(|at| begin + at);
-        return Ok(match found {
-            Some(at) => MultiValue::from_iter([number(at + 1), number(at + pattern.len())]),
-            None => MultiValue::from_iter([Value::Nil]),
-        });
+    let is_special =
+        |byte: &u8| matches!(byte, b'^' | b'$' | b'*' | b'+' | b'?' | b'.' | b'(' | b'[' | b'%' | b'-');
+    if finds && (is_plain || !pattern.iter().any(is_special)) {
+        let Some(at) = position(meter, &text[begin..], &pattern)? else { return args.push(Value::Nil) };
+        args.push(begin + at + 1)?;
+        return args.push(begin + at + pattern.len());
     }
     let anchored = pattern.first() == Some(&b'^');
-    let mut matcher = Matcher::new(args.lua, meter, &text, &pattern);
+    let mut matcher = Matcher::new(meter, &text, &pattern);
     for at in begin..=text.len() {
         if let Some(end) = matcher.matches_at(at, anchored)? {
-            let values = if finds {
-                let mut values = vec![number(at + 1), number(end)];
-                values.extend(matcher.all_captures(None)?);
-                values
-            } else {
-                matcher.all_captures(Some((at, end)))?
-            };
-            return Ok(values.into_iter().collect());
+            if finds {
+                args.push(at + 1)?;
+                args.push(end)?;
+            }
+            return matcher.push_captures(&args.lua, (!finds).then_some((at, end)));
         }
         if anchored {
             break;
         }
     }
-    Ok(MultiValue::from_iter([Value::Nil]))
+    args.push(Value::Nil)
 }
 
 /// The first occurrence of `wanted` in `text`.
-fn position(meter: &Meter, text: &[u8], wanted: &[u8]) -> mlua::Result<Option<usize>> {
+fn position(meter: &Meter, text: &[u8], wanted: &[u8]) -> Result<Option<usize>> {
     let Some((first, rest)) = wanted.split_first() else { return Ok(Some(0)) };
     let mut from = 0;
     loop {
@@ -448,153 +434,125 @@ fn position(meter: &Meter, text: &[u8], wanted: &[u8]) -> mlua::Result<Option<us
     }
 }
 
-fn begins_with(meter: &Meter, text: &[u8], prefix: &[u8]) -> mlua::Result<bool> {
+fn begins_with(meter: &Meter, text: &[u8], prefix: &[u8]) -> Result<bool> {
     let Some(beginning) = text.get(..prefix.len()) else { return Ok(false) };
     Ok(compare(meter, beginning, prefix)?.is_eq())
 }
 
-/// The step function of `string.gmatch`. Each call takes the text and the pattern, and returns the next
-/// match.
-fn next_match(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Function> {
-    let next = Cell::new(0);
-    metered(lua, meter, "gmatch", move |args| {
-        let (text, pattern) = (args.text(1)?, args.text(2)?);
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        let mut matcher = Matcher::new(args.lua, args.meter, &text, &pattern);
-        for at in next.get()..=text.len() {
-            if let Some(end) = matcher.matches_at(at, false)? {
-                next.set(if end == at { end + 1 } else { end });
-                return Ok(matcher.all_captures(Some((at, end)))?.into_iter().collect::<MultiValue>());
-            }
+/// The iterator of `string.gmatch`. Its bound value lists the text, the pattern and the next position.
+fn next_match(args: &mut Arguments<'_>) -> Result<()> {
+    args.charge(ITERATION_COST)?;
+    let lua = &args.lua;
+    let progress = lua.bound_value().as_table().expect("the iterator is bound");
+    let [Value::String(text), Value::String(pattern), Value::Number(next)] =
+        [1, 2, 3].map(|at| progress.at(lua, at))
+    else {
+        unreachable!("no script can reach the iterator's table");
+    };
+    let text = text.as_bytes();
+    let mut matcher = Matcher::new(args.meter, text, pattern.as_bytes());
+    for at in next as usize..=text.len() {
+        if let Some(end) = matcher.matches_at(at, false)? {
+            progress.set_at(lua, 3, if end == at { end + 1 } else { end })?;
+            return matcher.push_captures(lua, Some((at, end)));
         }
-        next.set(text.len() + 1);
-        Ok(MultiValue::from_iter([Value::Nil]))
-    })
-}
-
-/// An error during `gsub`: from Rust, or a value raised by the script's replacement function.
-enum Raised {
-    Error(Error),
-    Value(Value),
-}
-
-impl From<Error> for Raised {
-    fn from(error: Error) -> Self {
-        Self::Error(error)
     }
+    progress.set_at(lua, 3, text.len() + 1)?;
+    args.push(Value::Nil)
 }
 
 /// `string.gsub`.
-struct Gsub<'a> {
-    args: &'a Arguments<'a>,
-    /// Lua's `pcall`, which preserves the error value.
-    pcall: &'a Function,
+fn gsub(args: &mut Arguments<'_>) -> Result<()> {
+    let (meter, text, pattern) = (args.meter, args.text(1)?, args.text(2)?);
+    let template = as_text(args.value(3));
+    let is_valid = template.is_some() || matches!(args.value(3), Value::Table(_) | Value::Function(_));
+    args.check(is_valid, 3, "string/function/table expected")?;
+    let times_max = args.integer_or(4, text.len() as i64 + 1)?;
+    let anchored = pattern.first() == Some(&b'^');
+    let mut matcher = Matcher::new(meter, &text, &pattern);
+    let (mut replaced, mut at, mut times) = (Vec::with_capacity(BUFFER_BYTES), 0, 0);
+    while times < times_max {
+        let end = matcher.matches_at(at, anchored)?;
+        if let Some(end) = end {
+            times += 1;
+            let length = replaced.len();
+            match &template {
+                Some(template) => expand(template, &matcher, (at, end), &mut replaced)?,
+                None => look_up(&mut args.lua, &matcher, (at, end), &mut replaced)?,
+            }
+            meter.charge_growth(replaced.len(), replaced.len() - length).map_err(stop)?;
+        }
+        match end {
+            Some(end) if end > at => at = end,
+            _ if at < text.len() => {
+                replaced.push(text[at]);
+                at += 1;
+            }
+            _ => break,
+        }
+        if anchored {
+            break;
+        }
+    }
+    let rest = &text[at.min(text.len())..];
+    replaced.extend_from_slice(rest);
+    meter.charge_growth(replaced.len(), rest.len()).map_err(stop)?;
+    args.push(&replaced[..])?;
+    args.push(times)
 }
 
-impl Gsub<'_> {
-    fn run(&self, meter: &Meter) -> Result<(LuaString, i64), Raised> {
-        let (args, lua) = (self.args, self.args.lua);
-        let (text, pattern) = (args.text(1)?, args.text(2)?);
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        if !matches!(
-            args.value(3),
-            Value::Integer(_) | Value::Number(_) | Value::String(_) | Value::Table(_) | Value::Function(_)
-        ) {
-            return Err(args.bad_argument(3, "string/function/table expected").into());
-        }
-        let times_max = args.integer_or(4, text.len() as i64 + 1)?;
-        let anchored = pattern.first() == Some(&b'^');
-        let mut matcher = Matcher::new(lua, meter, &text, &pattern);
-        let (mut replaced, mut at, mut times) = (Vec::new(), 0, 0);
-        while times < times_max {
-            let end = matcher.matches_at(at, anchored)?;
-            if let Some(end) = end {
-                times += 1;
-                let length = replaced.len();
-                self.push(&matcher, at, end, &mut replaced)?;
-                meter.charge_growth(replaced.len(), replaced.len() - length).map_err(stop)?;
-            }
-            match end {
-                Some(end) if end > at => at = end,
-                _ if at < text.len() => {
-                    replaced.push(text[at]);
-                    at += 1;
-                }
-                _ => break,
-            }
-            if anchored {
-                break;
-            }
-        }
-        let rest = &text[at.min(text.len())..];
-        replaced.extend_from_slice(rest);
-        meter.charge_growth(replaced.len(), rest.len()).map_err(stop)?;
-        Ok((lua.create_string(replaced)?, times))
+/// Appends the replacement that the table or the function of `string.gsub` gives for one match.
+fn look_up(
+    lua: &mut Lua<'_>,
+    matcher: &Matcher<'_>,
+    (begin, end): (usize, usize),
+    to: &mut Vec<u8>,
+) -> Result<()> {
+    // A lookup in a table may run no Lua code, and each capture becomes garbage.
+    lua.collect_before(0);
+    lua.push(lua.argument(3))?;
+    let has_succeeded = if let Value::Table(_) = lua.argument(3) {
+        matcher.capture(0, begin, end)?.push(lua)?;
+        lua.index()
+    } else {
+        matcher.push_captures(lua, Some((begin, end)))?;
+        lua.call(0, None)
+    };
+    let value = lua.pushed(0);
+    lua.truncate(0);
+    match (value, as_text(value)) {
+        _ if !has_succeeded => return Err(rethrow(lua, value)),
+        (Value::Nil | Value::Boolean(false), _) => to.extend_from_slice(&matcher.text[begin..end]),
+        (_, Some(text)) => to.extend_from_slice(&text),
+        (_, None) => return Err(raise(format!("invalid replacement value (a {})", type_name(value)))),
     }
+    Ok(())
+}
 
-    /// Appends the replacement for one match.
-    fn push(&self, matcher: &Matcher<'_>, begin: usize, end: usize, to: &mut Vec<u8>) -> Result<(), Raised> {
-        let value = match self.args.value(3) {
-            Value::Table(table) => table.get::<Value>(matcher.capture(0, begin, end)?)?,
-            Value::Function(function) => {
-                let mut call = vec![Value::Function(function.clone())];
-                call.extend(matcher.all_captures(Some((begin, end)))?);
-                let mut returned = self.pcall.call::<MultiValue>(MultiValue::from_iter(call))?;
-                let ok = returned.pop_front();
-                let value = returned.pop_front().unwrap_or(Value::Nil);
-                if ok != Some(Value::Boolean(true)) {
-                    return Err(Raised::Value(value));
-                }
-                value
-            }
-            _ => return Ok(self.push_text(matcher, begin, end, to)?),
-        };
-        match &value {
-            Value::Nil | Value::Boolean(false) => to.extend_from_slice(&matcher.text[begin..end]),
-            Value::String(text) => to.extend_from_slice(&text.as_bytes()),
-            Value::Integer(number) => {
-                to.extend_from_slice(crate::numbers::format_general(*number as f64, 14).as_bytes())
-            }
-            Value::Number(number) => {
-                to.extend_from_slice(crate::numbers::format_general(*number, 14).as_bytes())
-            }
-            other => {
-                let reason = format!("invalid replacement value (a {})", type_name(other));
-                return Err(matcher.fail(&reason).into());
-            }
+/// Appends a replacement string for one match, expanding `%0` to `%9`.
+fn expand(
+    template: &[u8],
+    matcher: &Matcher<'_>,
+    (begin, end): (usize, usize),
+    to: &mut Vec<u8>,
+) -> Result<()> {
+    let mut bytes = template.iter().copied();
+    while let Some(byte) = bytes.next() {
+        if byte != b'%' {
+            to.push(byte);
+            continue;
         }
-        Ok(())
-    }
-
-    /// Appends a replacement string, expanding `%0` to `%9`.
-    fn push_text(
-        &self,
-        matcher: &Matcher<'_>,
-        begin: usize,
-        end: usize,
-        to: &mut Vec<u8>,
-    ) -> mlua::Result<()> {
-        let text = self.args.text(3)?;
-        let text = text.as_bytes();
-        let mut bytes = text.iter().copied();
-        while let Some(byte) = bytes.next() {
-            if byte != b'%' {
-                to.push(byte);
-                continue;
-            }
-            // Each `%0` repeats the match: one replacement may outgrow the memory limit many times.
-            matcher.meter.charge_growth(to.len(), 0).map_err(stop)?;
-            match bytes.next() {
-                Some(b'0') => to.extend_from_slice(&matcher.text[begin..end]),
-                Some(digit @ b'1'..=b'9') => match matcher.capture(usize::from(digit - b'1'), begin, end)? {
-                    Value::String(captured) => to.extend_from_slice(&captured.as_bytes()),
-                    Value::Integer(pos) => to.extend_from_slice(pos.to_string().as_bytes()),
-                    _ => {}
-                },
-                // After a trailing `%`, C appends the string's terminating NUL.
-                other => to.push(other.unwrap_or(0)),
-            }
+        // Each `%0` repeats the match: one replacement may outgrow the memory limit many times.
+        matcher.meter.charge_growth(to.len(), 0).map_err(stop)?;
+        match bytes.next() {
+            Some(b'0') => to.extend_from_slice(&matcher.text[begin..end]),
+            Some(digit @ b'1'..=b'9') => match matcher.capture(usize::from(digit - b'1'), begin, end)? {
+                Capture::Text(captured) => to.extend_from_slice(captured),
+                Capture::Position(at) => push_integer(to, at as i64),
+            },
+            // After a trailing `%`, C appends the string's terminating NUL.
+            other => to.push(other.unwrap_or(0)),
         }
-        Ok(())
     }
+    Ok(())
 }

@@ -1,9 +1,9 @@
 //! The `struct` library: packs numbers and strings into binary records, by a format such as `>I2i4s`.
 
-use crate::arguments::{Arguments, as_number, metered};
-use crate::error::{raise, stop};
+use crate::arguments::{Arguments, add, as_number};
+use crate::error::{Result, raise, stop};
 use crate::limits::Meter;
-use mlua::{Error, Lua, MultiValue, Table, Value};
+use crate::lua::{Lua, Table};
 use std::rc::Rc;
 
 /// The widest integer, in bytes.
@@ -13,17 +13,16 @@ const INTEGER_BYTES_MAX: i64 = 32;
 const ALIGNMENT_MAX: i64 = 8;
 
 /// The table `struct`.
-pub(crate) fn table(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    library.raw_set("pack", metered(lua, meter, "pack", pack)?)?;
-    library.raw_set("unpack", metered(lua, meter, "unpack", unpack)?)?;
-    library.raw_set("size", metered(lua, meter, "size", size)?)?;
+pub(crate) fn table<'l>(lua: &'l Lua<'_>, meter: &Rc<Meter>) -> Result<Table<'l>> {
+    let library = lua.new_table(0, 0)?;
+    add(lua, library, meter, "pack", pack)?;
+    add(lua, library, meter, "unpack", unpack)?;
+    add(lua, library, meter, "size", size)?;
     Ok(library)
 }
 
 /// A format string being parsed, with the current byte order and alignment.
 struct Format<'a> {
-    lua: &'a Lua,
     meter: &'a Meter,
     text: Vec<u8>,
     at: usize,
@@ -32,18 +31,16 @@ struct Format<'a> {
 }
 
 impl<'a> Format<'a> {
-    fn new(args: &Arguments<'a>) -> Result<Self, Error> {
+    fn new(args: &Arguments<'a>) -> Result<Self> {
         let text = args.text(1)?;
-        let text = text.as_bytes();
         // A NUL ends the format, as in C.
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         args.charge_bytes(end)?;
-        let (lua, meter) = (args.lua, args.meter);
-        Ok(Self { lua, meter, text: text[..end].to_vec(), at: 0, big_endian: false, align: 1 })
+        Ok(Self { meter: args.meter, text: text[..end].to_vec(), at: 0, big_endian: false, align: 1 })
     }
 
     /// The next option and the size of its field.
-    fn next(&mut self) -> Result<Option<(u8, i64)>, Error> {
+    fn next(&mut self) -> Result<Option<(u8, i64)>> {
         let Some(&option) = self.text.get(self.at) else { return Ok(None) };
         self.meter.charge(1).map_err(stop)?;
         self.at += 1;
@@ -57,7 +54,7 @@ impl<'a> Format<'a> {
                 let size = self.number(4)?;
                 if size > INTEGER_BYTES_MAX {
                     let reason = format!("integral size {size} is larger than limit of {INTEGER_BYTES_MAX}");
-                    return Err(raise(self.lua, reason));
+                    return Err(raise(reason));
                 }
                 size
             }
@@ -67,7 +64,7 @@ impl<'a> Format<'a> {
     }
 
     /// Parses the number after an option, or returns `default` if there is none.
-    fn number(&mut self, default: i64) -> Result<i64, Error> {
+    fn number(&mut self, default: i64) -> Result<i64> {
         if !self.text.get(self.at).is_some_and(u8::is_ascii_digit) {
             return Ok(default);
         }
@@ -75,7 +72,7 @@ impl<'a> Format<'a> {
         while let Some(digit) = self.text.get(self.at).filter(|byte| byte.is_ascii_digit()) {
             number = number * 10 + i64::from(digit - b'0');
             if number > i64::from(i32::MAX) {
-                return Err(raise(self.lua, "integral size overflow"));
+                return Err(raise("integral size overflow"));
             }
             self.at += 1;
         }
@@ -83,7 +80,7 @@ impl<'a> Format<'a> {
     }
 
     /// Handles an option that has no field but affects the following ones.
-    fn control(&mut self, args: &Arguments<'_>, option: u8) -> Result<(), Error> {
+    fn control(&mut self, args: &Arguments<'_>, option: u8) -> Result<()> {
         match option {
             b' ' => {}
             b'>' => self.big_endian = true,
@@ -91,7 +88,7 @@ impl<'a> Format<'a> {
             b'!' => {
                 let align = self.number(ALIGNMENT_MAX)?;
                 if align <= 0 || align & (align - 1) != 0 {
-                    return Err(raise(self.lua, format!("alignment {align} is not a power of 2")));
+                    return Err(raise(format!("alignment {align} is not a power of 2")));
                 }
                 self.align = align;
             }
@@ -113,8 +110,7 @@ impl<'a> Format<'a> {
     }
 }
 
-fn pack(args: &Arguments<'_>) -> mlua::Result<mlua::LuaString> {
-    let lua = args.lua;
+fn pack(args: &mut Arguments<'_>) -> Result<()> {
     let mut format = Format::new(args)?;
     let mut packed = Vec::new();
     let mut at = 2;
@@ -139,7 +135,6 @@ fn pack(args: &Arguments<'_>) -> mlua::Result<mlua::LuaString> {
             b'c' | b's' => {
                 let text = args.text(at)?;
                 at += 1;
-                let text = text.as_bytes();
                 let size = if size == 0 { text.len() } else { size as usize };
                 // C increments the argument index before this check.
                 args.check(text.len() >= size, at, "string too short")?;
@@ -152,7 +147,7 @@ fn pack(args: &Arguments<'_>) -> mlua::Result<mlua::LuaString> {
         }
         args.meter.charge_growth(packed.len(), packed.len() - before).map_err(stop)?;
     }
-    lua.create_string(packed)
+    args.push(&packed[..])
 }
 
 fn push_integer(to: &mut Vec<u8>, number: f64, size: usize, big_endian: bool) {
@@ -170,57 +165,53 @@ fn push_in_order(to: &mut Vec<u8>, little_endian: &[u8], big_endian: bool) {
     }
 }
 
-fn unpack(args: &Arguments<'_>) -> mlua::Result<MultiValue> {
-    let lua = args.lua;
+fn unpack(args: &mut Arguments<'_>) -> Result<()> {
     let mut format = Format::new(args)?;
     let data = args.text(2)?;
-    let data = data.as_bytes();
     let begin = args.integer_or(3, 1)?;
     args.check(begin != 0, 3, "offset must be 1 or greater")?;
     // In C a negative offset wraps to one far past the end.
     args.check((0..=data.len() as i64 + 1).contains(&begin), 2, "data string too short")?;
     let mut at = begin as usize - 1;
-    let mut values: Vec<Value> = Vec::new();
     let fits = |at: usize, size: usize| size <= data.len() && at <= data.len() - size;
     while let Some((option, size)) = format.next()? {
         at += format.padding(at, option, size);
         let mut size = size as usize;
         args.check(fits(at, size), 2, "data string too short")?;
-        if values.len() >= crate::stdlib::VALUES_MAX {
-            return Err(raise(lua, "stack overflow (too many results)"));
+        if args.lua.height() >= crate::stdlib::VALUES_MAX {
+            return Err(raise("stack overflow (too many results)"));
         }
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 let is_signed = option.is_ascii_lowercase();
-                values.push(Value::Number(integer(&data[at..at + size], is_signed, format.big_endian)));
+                args.push(integer(&data[at..at + size], is_signed, format.big_endian))?;
             }
             b'f' => {
                 let bytes = in_order::<4>(&data[at..at + 4], format.big_endian);
-                values.push(Value::Number(f64::from(f32::from_le_bytes(bytes))));
+                args.push(f64::from(f32::from_le_bytes(bytes)))?;
             }
             b'd' => {
                 let bytes = in_order::<8>(&data[at..at + 8], format.big_endian);
-                values.push(Value::Number(f64::from_le_bytes(bytes)));
+                args.push(f64::from_le_bytes(bytes))?;
             }
             b'x' => {}
             b'c' => {
                 if size == 0 {
-                    let Some(length) = values.last().and_then(as_number) else {
-                        return Err(raise(lua, "format 'c0' needs a previous size"));
+                    let Some(length) = as_number(args.lua.pop()) else {
+                        return Err(raise("format 'c0' needs a previous size"));
                     };
-                    values.pop();
                     // A negative size never fits.
                     size = if length < 0.0 { usize::MAX } else { length as usize };
                     args.check(fits(at, size), 2, "data string too short")?;
                 }
-                values.push(Value::String(lua.create_string(&data[at..at + size])?));
+                args.push(&data[at..at + size])?;
             }
             b's' => {
                 let Some(length) = data[at..].iter().position(|byte| *byte == 0) else {
                     args.charge_bytes(data.len() - at)?;
-                    return Err(raise(lua, "unfinished string in data"));
+                    return Err(raise("unfinished string in data"));
                 };
-                values.push(Value::String(lua.create_string(&data[at..at + length])?));
+                args.push(&data[at..at + length])?;
                 size = length + 1;
             }
             control => format.control(args, control)?,
@@ -228,8 +219,7 @@ fn unpack(args: &Arguments<'_>) -> mlua::Result<MultiValue> {
         args.charge_bytes(size)?;
         at += size;
     }
-    values.push(Value::Number((at + 1) as f64));
-    Ok(values.into_iter().collect())
+    args.push(at + 1)
 }
 
 fn in_order<const N: usize>(bytes: &[u8], big_endian: bool) -> [u8; N] {
@@ -251,7 +241,7 @@ fn integer(bytes: &[u8], is_signed: bool, big_endian: bool) -> f64 {
     ((value << unused.min(63)).cast_signed() >> unused.min(63)) as f64
 }
 
-fn size(args: &Arguments<'_>) -> mlua::Result<f64> {
+fn size(args: &mut Arguments<'_>) -> Result<()> {
     let mut format = Format::new(args)?;
     let mut at: usize = 0;
     while let Some((option, size)) = format.next()? {
@@ -264,5 +254,5 @@ fn size(args: &Arguments<'_>) -> mlua::Result<f64> {
         }
         at += size as usize;
     }
-    Ok(at as f64)
+    args.push(at)
 }

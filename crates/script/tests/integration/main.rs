@@ -12,6 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Regression tests for the guards against Redis's Lua advisories.
 mod advisories;
+/// The binding to Lua under failing allocations, collections and panics.
+mod binding;
+/// The reuse of a function's callback.
+mod callbacks;
 /// Conversions and library functions count against the budget and see the kill flag.
 mod metering;
 /// The reuse of a Lua state, and the bounds that a thread with other work relies on.

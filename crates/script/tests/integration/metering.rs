@@ -213,7 +213,7 @@ fn ordinary_work_on_large_values_takes_a_small_part_of_the_budget() {
          for i = 2, #t do assert(t[i - 1] <= t[i]) end while table.remove(t) do end return 1",
         "local t = {} for i = 1, 500 do t[i] = string.rep('a', 300) .. '\\0' .. i * 7 % 503 end table.sort(t) \
          for i = 2, #t do assert(t[i - 1] <= t[i]) end return 1",
-        // More iterators than Rust can hold values.
+        // Many iterators at once.
         "local t = {} for i = 1, 10000 do t[i] = ('k' .. i):gmatch('%d+') end return tonumber(t[10000]()) / 10000",
     ] {
         let limits = Limits { instructions: Limits::default().instructions / 100, ..Limits::default() };

@@ -52,11 +52,13 @@ impl<'a> Arguments<'a> {
     }
 
     /// Deducts `instructions` from the script's instruction budget.
+    #[inline]
     pub fn charge(&self, instructions: u64) -> Result<()> {
         self.meter.charge(instructions).map_err(stop)
     }
 
     /// Charges the script's instruction budget for one pass over `bytes` bytes.
+    #[inline]
     pub fn charge_bytes(&self, bytes: usize) -> Result<()> {
         self.charge((bytes / BYTES_PER_INSTRUCTION) as u64)
     }
@@ -67,11 +69,13 @@ impl<'a> Arguments<'a> {
     }
 
     /// The number of arguments.
+    #[inline]
     pub fn len(&self) -> usize {
         self.lua.argument_count()
     }
 
     /// The argument at `at`, counted from 1; nil past the last.
+    #[inline]
     pub fn value(&self, at: usize) -> Value<'a> {
         self.lua.argument(at)
     }
@@ -82,11 +86,13 @@ impl<'a> Arguments<'a> {
     }
 
     /// The argument as a table.
+    #[inline]
     pub fn table(&self, at: usize) -> Result<Table<'a>> {
         self.value(at).as_table().ok_or_else(|| self.wrong_type(at, "table"))
     }
 
     /// True if the argument at `at` is missing or nil.
+    #[inline]
     pub fn is_absent(&self, at: usize) -> bool {
         self.value(at).is_nil()
     }
@@ -116,6 +122,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// The argument as a string. Numbers are converted.
+    #[inline]
     pub fn text(&self, at: usize) -> Result<Cow<'a, [u8]>> {
         as_text(self.value(at)).ok_or_else(|| self.wrong_type(at, "string"))
     }

@@ -109,6 +109,11 @@ pub(crate) fn rethrow(lua: &Lua<'_>, raised: Value<'_>) -> Error {
     }
 }
 
+/// Calls the function pushed at `at` with the values above it, and passes on its error.
+pub(crate) fn call_or_rethrow(lua: &mut Lua<'_>, at: usize) -> Result<()> {
+    if lua.call(at, None) { Ok(()) } else { Err(rethrow(lua, lua.pop())) }
+}
+
 /// Converts a caught error to the value that the script sees. If the execution must stop instead, this stops
 /// the meter, which doesn't know of a failed allocation.
 pub(crate) fn to_script_value<'l>(

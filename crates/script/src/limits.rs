@@ -169,6 +169,7 @@ impl Meter {
 
     /// Renews the budget of a speculative execution after a command. An execution is speculative from its
     /// first speculative reply on.
+    #[inline]
     pub fn after_command(&self, is_speculative: bool) {
         if is_speculative || self.speculating.get() {
             self.speculating.set(true);
@@ -213,6 +214,7 @@ impl Meter {
     }
 
     /// Stops a short script that converts a value nested `depth` deep, if that needs too much native stack.
+    #[inline]
     pub fn check_depth(&self, depth: usize) -> Result<(), StopReason> {
         if self.short_scripts && depth > SHORT_SCRIPT_DEPTH_MAX {
             Err(self.stop(StopReason::Memory))
@@ -228,18 +230,21 @@ impl Meter {
     }
 
     /// Charges the script's instruction budget for reading or writing one value.
+    #[inline]
     pub fn charge_value(&self) -> Result<(), StopReason> {
         self.charge(VALUE_COST)
     }
 
     /// Charges the script's instruction budget for adding `by` bytes to a buffer, and checks the buffer's new
     /// `size` against the memory limit.
+    #[inline]
     pub fn charge_growth(&self, size: usize, by: usize) -> Result<(), StopReason> {
         self.check_size(size)?;
         self.charge((by / BYTES_PER_INSTRUCTION) as u64 + 1)
     }
 
     /// Checks a buffer outside Lua's heap against the memory limit.
+    #[inline]
     pub fn check_size(&self, bytes: usize) -> Result<(), StopReason> {
         if bytes > self.memory_bytes.get() { Err(self.stop(StopReason::Memory)) } else { Ok(()) }
     }

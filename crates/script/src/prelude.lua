@@ -127,4 +127,11 @@ function safe.hooked(callback)
   end
 end
 
+-- The iterator of `string.gmatch`. `progress` is an array whose only element is the next position.
+function safe.iterator(step, text, pattern, progress)
+  return function()
+    return step(text, pattern, progress)
+  end
+end
+
 return safe

@@ -10,7 +10,7 @@ use crate::numbers::as_integer;
 use crate::replies;
 use crate::sha::Sha;
 use resp::Protocol;
-use resp::number::IntegerText;
+use resp::number::{push_double, push_integer};
 use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,8 +19,8 @@ use std::rc::Rc;
 /// The Redis version reported to scripts.
 pub(crate) const VERSION: (&str, u32) = ("8.8.0", 0x0008_0800);
 
-/// A reply buffer with more capacity than this is freed after its command.
-const REPLY_BUFFER_BYTES_MAX: usize = 64 << 10;
+/// The most capacity that a buffer keeps for the next command.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The state of the current run, shared with the functions that Lua calls.
 #[derive(Debug)]
@@ -33,6 +33,8 @@ pub(crate) struct ExecutionState<H> {
     pub loading: RefCell<Option<Loading>>,
     /// Whether `redis.log` was called since the flag was cleared.
     pub has_logged: Cell<bool>,
+    /// The buffer for the texts of a command's numbers, reused by the next command.
+    digits: RefCell<Vec<u8>>,
     /// The buffer for a command's reply, reused by the next command.
     reply: RefCell<Vec<u8>>,
 }
@@ -44,6 +46,7 @@ impl<H> Default for ExecutionState<H> {
             protocol: Cell::new(Protocol::Resp2),
             loading: RefCell::new(None),
             has_logged: Cell::new(false),
+            digits: RefCell::default(),
             reply: RefCell::default(),
         }
     }
@@ -183,7 +186,7 @@ fn call<H: Host>(args: &mut Arguments<'_>, execution: &ExecutionState<H>, raises
     let protocol = execution.protocol.get();
     let mut reply = execution.reply.take();
     reply.clear();
-    let called = with_command(args, |command| {
+    let called = with_command(args, execution, |command| {
         execution.host.borrow_mut().as_mut().map(|host| host.call(command, protocol, &mut reply))
     })?;
     match called {
@@ -194,7 +197,7 @@ fn call<H: Host>(args: &mut Arguments<'_>, execution: &ExecutionState<H>, raises
     args.lua.collect_before(reply.len() * HEAP_BYTES_PER_INPUT_BYTE);
     let pushed =
         replies::to_lua(&args.lua, meter, &reply, protocol, raises).and_then(|value| args.push(value));
-    if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
+    if reply.capacity() <= BUFFER_BYTES_MAX {
         execution.reply.replace(reply);
     }
     pushed
@@ -202,36 +205,40 @@ fn call<H: Host>(args: &mut Arguments<'_>, execution: &ExecutionState<H>, raises
 
 fn emit<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> Result<()> {
     args.charge(COMMAND_COST)?;
-    let queued =
-        with_command(args, |command| execution.host.borrow_mut().as_mut().map(|host| host.emit(command)))?;
+    let queued = with_command(args, execution, |command| {
+        execution.host.borrow_mut().as_mut().map(|host| host.emit(command))
+    })?;
     let queued = queued.unwrap_or_else(|| Err(NOT_IN_A_JOB.into()));
     queued.map_err(|error| ScriptError::Reply(error.into_bytes()).into())
 }
 
+#[cold]
 fn reply_error(reason: &str) -> Error {
     ScriptError::Reply(error_reply(reason.as_bytes())).into()
 }
 
 /// Appends a number as Redis 7.2 passes it to a command: an integer without a fraction, and zero without a sign.
-fn push_number(to: &mut SmallVec<u8, 128>, number: f64) {
+fn push_number(to: &mut Vec<u8>, number: f64) {
     // Adding zero turns a negative zero into zero.
     match as_integer(number + 0.0).filter(|integer| integer.unsigned_abs() <= 1 << 53) {
-        Some(integer) => to.extend(IntegerText::new(integer).as_bytes()),
-        None => {
-            let mut text = Vec::new();
-            resp::number::push_double(&mut text, number);
-            to.extend(&text);
-        }
+        Some(integer) => push_integer(to, integer),
+        None => push_double(to, number),
     }
 }
 
 /// Converts a script's values to a command, as Redis does, and passes it to `use_command`.
-fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T) -> Result<T> {
+fn with_command<H, T>(
+    args: &Arguments<'_>,
+    execution: &ExecutionState<H>,
+    use_command: impl FnOnce(&[&[u8]]) -> T,
+) -> Result<T> {
     if args.len() == 0 {
         return Err(reply_error("Please specify at least one argument for this redis lib call"));
     }
     // Strings stay in Lua's heap. The texts of the numbers lie in `digits`, one after another.
-    let (mut digits, mut numbers) = (SmallVec::new(), SmallVec::<_, 8>::new());
+    let (mut digits, mut numbers) = (execution.digits.borrow_mut(), SmallVec::<_, 8>::new());
+    digits.clear();
+    digits.shrink_to(BUFFER_BYTES_MAX);
     let mut command = SmallVec::<&[u8], 16>::new();
     for value in args.all() {
         match value {
@@ -262,7 +269,7 @@ fn charge_for_copying(args: &Arguments<'_>) -> Result<()> {
 }
 
 fn may_call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> Result<bool> {
-    let asked = with_command(args, |command| {
+    let asked = with_command(args, execution, |command| {
         execution.host.borrow_mut().as_mut().map(|host| host.may_call(command))
     })?;
     let Some(allowed) = asked else {

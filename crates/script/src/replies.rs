@@ -69,6 +69,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[cold]
     fn rare_scalar(&mut self, kind: u8, line: &'a [u8]) -> Result<Value<'a>> {
         match (kind, line) {
             (b'-' | b'!', _) => error_table(self.lua, &self.error(kind, line)?).map(Value::Table),
@@ -113,6 +114,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next line's type byte and its text.
+    #[inline(always)]
     fn line(&mut self) -> Result<(u8, &'a [u8])> {
         let end = self.left.iter().position(|byte| *byte == b'\r').ok_or_else(malformed)?;
         let (kind, line) = self.take(end)?.split_first().ok_or_else(malformed)?;
@@ -124,6 +126,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes `length` bytes and the line end after them.
+    #[inline(always)]
     fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         let Some((taken, [b'\r', b'\n', left @ ..])) = self.left.split_at_checked(length) else {
             return Err(malformed());
@@ -149,6 +152,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+#[cold]
 fn malformed() -> Error {
     ScriptError::Reply(error_reply(b"the command's reply can't be shown to a script")).into()
 }

@@ -9,7 +9,7 @@
 //! tables, whichever user runs them.
 
 use crate::arguments::{Arguments, add, as_full_text, metered, type_name};
-use crate::error::{PRELUDE, Result, ScriptError, raise, rethrow, stop, to_script_value};
+use crate::error::{PRELUDE, Result, ScriptError, call_or_rethrow, raise, stop, to_script_value};
 use crate::handler::error_with_location;
 use crate::host::Host;
 use crate::limits::{
@@ -110,8 +110,8 @@ impl Proxies {
     }
 
     fn are_empty(self, lua: &Lua<'_>) -> bool {
-        let is_empty = |proxy: Table<'_>| proxy.pairs(lua).next().is_none();
-        lua.table(self.all).pairs(lua).all(|(_, proxy)| proxy.as_table().is_some_and(is_empty))
+        let all = lua.table(self.all);
+        (1..).map_while(|at| all.at(lua, at).as_table()).all(|proxy| proxy.is_empty(lua))
     }
 }
 
@@ -353,7 +353,7 @@ impl<'a> Api<'a> {
             api.set(lua, name, prelude.field(lua, name)?)?;
         }
         api.set(lua, "tostring", self.tostring(Rc::clone(object_ids))?)?;
-        stdlib::patterns::replace(lua, library_of(lua, "string")?, meter)?;
+        stdlib::patterns::replace(lua, library_of(lua, "string")?, meter, prelude)?;
         natives::wrap_callbacks(lua, library_of(lua, "table")?, meter, prelude)?;
 
         // Scripts don't control the collector, and the amount of garbage isn't deterministic.
@@ -373,7 +373,7 @@ impl<'a> Api<'a> {
                 value => {
                     args.push(args.lua.get(native))?;
                     args.push(value)?;
-                    if args.lua.call(0, None) { Ok(()) } else { Err(rethrow(&args.lua, args.lua.pop())) }
+                    call_or_rethrow(&mut args.lua, 0)
                 }
             }
         })

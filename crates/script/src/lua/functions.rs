@@ -39,28 +39,16 @@ impl Lua<'_> {
         let body = Rc::new(body);
         let pointer = Rc::as_ptr(&body).cast_mut().cast();
         self.shared.closures.borrow_mut().push(body);
-        let address = RawValue { payload: Payload { pointer }, tag: ffi::LUA_TLIGHTUSERDATA };
-        // SAFETY: the address is that of an `F`, which lives as long as the state.
-        unsafe { self.closure(call_rust::<F>, [address, Value::Nil.raw()]) }
-    }
-
-    /// A copy of a function from [`Lua::new_function`], whose body gets `value` from [`Lua::bound_value`].
-    pub fn bind(&self, function: Value<'_>, value: Value<'_>) -> Result<Function<'_>> {
-        let Value::Function(function) = function else { panic!("only a function can be bound") };
-        assert!(function.is_rust(self));
-        // SAFETY: the copy has the code and the closure's address of a Rust function.
-        unsafe { self.closure((*function.0).function, [(*function.0).upvalues[0], value.raw()]) }
-    }
-
-    /// The value that was bound to the running function, or nil.
-    pub fn bound_value(&self) -> Value<'_> {
-        // SAFETY: every frame has a live value below it: its function, or nil for the outermost frame.
-        match unsafe { Value::read((*self.state).base.sub(1)) } {
-            // SAFETY: a Rust function has two upvalues.
-            Value::Function(function) if function.is_rust(self) => unsafe {
-                Value::read(&raw const (*function.0).upvalues[1])
-            },
-            _ => Value::Nil,
+        let (state, registry) = (self.state, self.registry().0);
+        // SAFETY: the function only allocates. The closure is complete before the collector can see it. Its
+        // upvalue is the address of an `F`, which lives as long as the state.
+        unsafe {
+            let create = move || layout::luaF_newCclosure(state, 1, registry);
+            let closure = self.allocate(size_of::<RawClosure>(), create)?;
+            (&raw mut (*closure).function).write(call_rust::<F>);
+            (&raw mut (*closure).upvalue)
+                .write(RawValue { payload: Payload { pointer }, tag: ffi::LUA_TLIGHTUSERDATA });
+            Ok(Object::new(closure))
         }
     }
 
@@ -101,20 +89,6 @@ impl Lua<'_> {
             })
         }
     }
-
-    /// # Safety
-    /// `code` can run with these upvalues.
-    unsafe fn closure(&self, code: ffi::lua_CFunction, upvalues: [RawValue; 2]) -> Result<Function<'_>> {
-        let (state, registry) = (self.state, self.registry().0);
-        // SAFETY: the function only allocates. The closure is complete before the collector can see it.
-        unsafe {
-            let create = move || layout::luaF_newCclosure(state, 2, registry);
-            let closure = self.allocate(size_of::<RawClosure>(), create)?;
-            (&raw mut (*closure).function).write(code);
-            (&raw mut (*closure).upvalues).write(upvalues);
-            Ok(Object::new(closure))
-        }
-    }
 }
 
 impl Function<'_> {
@@ -133,22 +107,16 @@ impl Function<'_> {
         lua.pop();
         Ok(value)
     }
-
-    /// Only Rust functions have the registry as their environment.
-    fn is_rust(self, lua: &Lua<'_>) -> bool {
-        // SAFETY: the function is alive, and both kinds of function have this field.
-        self.is_native() && unsafe { (*self.0).environment == lua.registry().0 }
-    }
 }
 
 /// The C function behind every Rust function with a body of type `F`.
 unsafe extern "C-unwind" fn call_rust<F: Fn(Lua<'_>) -> Result<()>>(api: *mut ffi::lua_State) -> c_int {
     let state = api.cast::<RawState>();
-    // SAFETY: Lua calls this function through a closure from `Lua::closure`, which lies below the arguments and
+    // SAFETY: Lua calls this function through a closure from `new_function`, which lies below the arguments and
     // holds the address of an `F`. When the body has returned, Rust holds no values, so the collector may run.
     unsafe {
         let closure = (*(*state).base.sub(1)).payload.pointer.cast::<RawClosure>();
-        let body = &*(*closure).upvalues[0].payload.pointer.cast::<F>();
+        let body = &*(*closure).upvalue.payload.pointer.cast::<F>();
         let (shared, arguments) = (shared_of(state), (*state).top.offset_from_unsigned((*state).base));
         let mut lua = Lua { state, shared, arguments };
         if !succeeds(shared, || body(Lua { state, shared, arguments })) {

@@ -62,7 +62,7 @@ pub(super) struct Node {
     _next: *mut Node,
 }
 
-/// `CClosure`. A Lua function has the same fields up to `environment`.
+/// `CClosure`. A Lua function has the same fields up to `_environment`.
 #[repr(C)]
 pub(crate) struct RawClosure {
     _next: *mut c_void,
@@ -70,10 +70,10 @@ pub(crate) struct RawClosure {
     pub(super) is_c: u8,
     _upvalue_count: u8,
     _gray_list: *mut c_void,
-    pub(super) environment: *mut RawTable,
+    _environment: *mut RawTable,
     pub(super) function: lua_CFunction,
-    /// The upvalues of a Rust function: the address of its closure, and its bound value.
-    pub(super) upvalues: [RawValue; 2],
+    /// The only upvalue of a Rust function: the address of its closure.
+    pub(super) upvalue: RawValue,
 }
 
 /// `lua_State`.

@@ -247,9 +247,7 @@ impl Table<'_> {
     /// The value for the string `name`.
     #[inline]
     pub fn field<'l>(self, lua: &'l Lua<'_>, name: &str) -> Result<Value<'l>> {
-        // SAFETY: the table is alive, and has at least one node.
-        let is_array = unsafe { (*self.0).nodes_log2 == 0 && (*(*self.0).nodes).value.tag == ffi::LUA_TNIL };
-        Ok(if is_array { Value::Nil } else { self.get(lua, lua.string(name.as_bytes())?) })
+        Ok(if self.has_empty_hash_part() { Value::Nil } else { self.get(lua, lua.string(name.as_bytes())?) })
     }
 
     /// Sets the value for `key`. Nil and NaN can't be keys.
@@ -273,32 +271,35 @@ impl Table<'_> {
     #[inline]
     pub fn pairs<'l>(self, _: &'l Lua<'_>) -> impl Iterator<Item = (Value<'l>, Value<'l>)> {
         let (table, mut position) = (self.0, 0);
-        iter::from_fn(move || {
-            loop {
-                // SAFETY: the collector can't free the table while the `Lua` is borrowed. The sizes are read
-                // anew for each slot, and a key is live if its value isn't nil.
-                unsafe {
-                    let (at, array_length) = (position, (*table).array_length as usize);
-                    position += 1;
-                    if at < array_length {
-                        let slot = (*table).array.add(at);
-                        if (*slot).tag != ffi::LUA_TNIL {
-                            return Some((Value::Number(position as f64), Value::read(slot)));
+        iter::from_fn(
+            #[inline(always)]
+            move || {
+                loop {
+                    // SAFETY: the collector can't free the table while the `Lua` is borrowed. The sizes are read
+                    // anew for each slot, and a key is live if its value isn't nil.
+                    unsafe {
+                        let (at, array_length) = (position, (*table).array_length as usize);
+                        position += 1;
+                        if at < array_length {
+                            let slot = (*table).array.add(at);
+                            if (*slot).tag != ffi::LUA_TNIL {
+                                return Some((Value::Number(position as f64), Value::read(slot)));
+                            }
+                        } else if at - array_length < 1 << (*table).nodes_log2 {
+                            let node = (*table).nodes.add(at - array_length);
+                            if (*node).value.tag != ffi::LUA_TNIL {
+                                return Some((
+                                    Value::read(&raw const (*node).key),
+                                    Value::read(&raw const (*node).value),
+                                ));
+                            }
+                        } else {
+                            return None;
                         }
-                    } else if at - array_length < 1 << (*table).nodes_log2 {
-                        let node = (*table).nodes.add(at - array_length);
-                        if (*node).value.tag != ffi::LUA_TNIL {
-                            return Some((
-                                Value::read(&raw const (*node).key),
-                                Value::read(&raw const (*node).value),
-                            ));
-                        }
-                    } else {
-                        return None;
                     }
                 }
-            }
-        })
+            },
+        )
     }
 
     /// The table's metatable.
@@ -316,6 +317,19 @@ impl Table<'_> {
         // SAFETY: both tables are alive.
         unsafe { (*self.0).metatable = metatable.map_or(ptr::null_mut(), |metatable| metatable.0) };
         self.note_change(lua);
+    }
+
+    /// True if the table has no entries.
+    #[inline]
+    pub fn is_empty(self, lua: &Lua<'_>) -> bool {
+        self.array_slot(1).is_none() && self.has_empty_hash_part() || self.pairs(lua).next().is_none()
+    }
+
+    /// True if the table has a single node, and the node is free. A table without a hash part is such a table.
+    #[inline]
+    fn has_empty_hash_part(self) -> bool {
+        // SAFETY: the table is alive, and has at least one node.
+        unsafe { (*self.0).nodes_log2 == 0 && (*(*self.0).nodes).value.tag == ffi::LUA_TNIL }
     }
 
     fn set_raw(self, lua: &Lua<'_>, key: RawValue, value: RawValue) -> Result<()> {

@@ -8,7 +8,7 @@
 //! operator does (`string.byte` no more than `...`).
 
 use crate::arguments::{Arguments, add, metered};
-use crate::error::{Result, ScriptError, raise, rethrow, stop};
+use crate::error::{Result, ScriptError, call_or_rethrow, raise, rethrow, stop};
 use crate::limits::{COPIED_BYTES_PER_INSTRUCTION, Meter, SOURCE_BYTES_MAX, VALUE_COST};
 use crate::lua::{Function, Lua, Root, Table, Value};
 use crate::numbers::{self, LUA_DIGITS, as_integer};
@@ -120,7 +120,7 @@ fn has_nul(value: Value<'_>) -> bool {
 fn plain_concat(args: &Arguments<'_>) -> Option<Vec<u8>> {
     let list = args.value(1).as_table().filter(|_| args.len() <= 2)?;
     let mut result = Vec::with_capacity(BUFFER_BYTES);
-    let separator = if args.is_absent(2) { None } else { Some(args.lua.argument(2)) };
+    let separator = if args.is_absent(2) { None } else { Some(args.value(2)) };
     if separator.is_some_and(|separator| separator.as_bytes().is_none()) {
         return None;
     }
@@ -207,9 +207,7 @@ pub(crate) fn wrap_callbacks(
                 Value::Function(function) if function.is_native() => {
                     args.push(args.lua.get(hooked))?;
                     args.push(function)?;
-                    if !args.lua.call(2, None) {
-                        return Err(rethrow(&args.lua, args.lua.pop()));
-                    }
+                    call_or_rethrow(&mut args.lua, 2)?;
                 }
                 Value::Function(function) => args.push(function)?,
                 _ => {

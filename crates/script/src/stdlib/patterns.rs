@@ -2,8 +2,8 @@
 //! exponential time on a short string, where no hook interrupts them, and can recurse without bound. The
 //! reimplementations charge every step to the script's instruction budget, and limit their depth.
 
-use crate::arguments::{Arguments, add, as_text, metered, type_name};
-use crate::error::{Result, raise, rethrow, stop};
+use crate::arguments::{Arguments, add, as_number, as_text, metered, type_name};
+use crate::error::{Result, call_or_rethrow, raise, rethrow, stop};
 use crate::limits::{BYTES_PER_INSTRUCTION, COPIED_BYTES_PER_INSTRUCTION, Meter};
 use crate::lua::{Lua, Table, Value};
 use crate::stdlib::{BUFFER_BYTES, compare};
@@ -23,25 +23,24 @@ const STEPS_PER_CHARGE: usize = 1024;
 /// Bytes of a set (`[a-z]`) scanned per charged step.
 const SET_BYTES_PER_STEP: usize = 8;
 
-/// The cost of calling the iterator of `string.gmatch`, beside its matching.
-const ITERATION_COST: u64 = 8;
-
-/// Replaces the pattern functions of `string`.
-pub(crate) fn replace(lua: &Lua<'_>, string: Table<'_>, meter: &Rc<Meter>) -> Result<()> {
+/// Replaces the pattern functions of `string`. `prelude` has the prelude's functions.
+pub(crate) fn replace(lua: &Lua<'_>, string: Table<'_>, meter: &Rc<Meter>, prelude: Table<'_>) -> Result<()> {
     for (name, finds) in [("find", true), ("match", false)] {
         add(lua, string, meter, name, move |args| find(args, finds))?;
     }
-    let iterator = lua.root(metered(lua, meter, "gmatch", next_match)?)?;
+    let iterator = lua.root(prelude.field(lua, "iterator")?)?;
+    let step = lua.root(metered(lua, meter, "gmatch", next_match)?)?;
     let gmatch = metered(lua, meter, "gmatch", move |args| {
-        let (lua, progress) = (&args.lua, args.lua.new_table(3, 0)?);
+        args.push(args.lua.get(iterator))?;
+        args.push(args.lua.get(step))?;
         for at in 1..=2 {
             match args.value(at) {
-                text @ Value::String(_) => progress.set_at(lua, at, text)?,
-                _ => progress.set_at(lua, at, &*args.text(at)?)?,
+                text @ Value::String(_) => args.push(text)?,
+                _ => args.push(&*args.text(at)?)?,
             }
         }
-        progress.set_at(lua, 3, 0.0)?;
-        args.push(lua.bind(lua.get(iterator), Value::Table(progress))?)
+        args.push(args.lua.new_table(1, 0)?)?;
+        call_or_rethrow(&mut args.lua, 0)
     })?;
     string.set(lua, "gmatch", gmatch)?;
     string.set(lua, "gfind", gmatch)?;
@@ -108,6 +107,7 @@ impl<'a> Matcher<'a> {
         self.run(begin, usize::from(anchored), DEPTH_MAX)
     }
 
+    #[inline(always)]
     fn step(&self) -> Result<()> {
         self.add_steps(1);
         if self.steps.get() >= STEPS_PER_CHARGE {
@@ -275,6 +275,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// The pattern position after the class that starts at `p`.
+    #[inline(always)]
     fn class_end(&self, p: usize) -> Result<usize> {
         match self.at(p) {
             Some(b'%') => match self.at(p + 1) {
@@ -303,6 +304,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// True if the byte at `s` matches the class between `p` and `end`.
+    #[inline(always)]
     fn matches_byte(&self, s: usize, p: usize, end: usize) -> bool {
         let Some(&byte) = self.text.get(s) else { return false };
         match self.pattern[p] {
@@ -365,6 +367,7 @@ impl<'a> Matcher<'a> {
 }
 
 /// True if `byte` is in the class named by the letter `class`. An upper-case letter negates the class.
+#[inline]
 fn is_of_class(byte: u8, class: u8) -> bool {
     let is = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
@@ -439,25 +442,19 @@ fn begins_with(meter: &Meter, text: &[u8], prefix: &[u8]) -> Result<bool> {
     Ok(compare(meter, beginning, prefix)?.is_eq())
 }
 
-/// The iterator of `string.gmatch`. Its bound value lists the text, the pattern and the next position.
+/// The step function of `string.gmatch`. Each call takes the text, the pattern and an array with the next
+/// position, and returns the next match.
 fn next_match(args: &mut Arguments<'_>) -> Result<()> {
-    args.charge(ITERATION_COST)?;
-    let lua = &args.lua;
-    let progress = lua.bound_value().as_table().expect("the iterator is bound");
-    let [Value::String(text), Value::String(pattern), Value::Number(next)] =
-        [1, 2, 3].map(|at| progress.at(lua, at))
-    else {
-        unreachable!("no script can reach the iterator's table");
-    };
-    let text = text.as_bytes();
-    let mut matcher = Matcher::new(args.meter, text, pattern.as_bytes());
+    let (lua, text, pattern, progress) = (&args.lua, args.text(1)?, args.text(2)?, args.table(3)?);
+    let next = as_number(progress.at(lua, 1)).unwrap_or(0.0);
+    let mut matcher = Matcher::new(args.meter, &text, &pattern);
     for at in next as usize..=text.len() {
         if let Some(end) = matcher.matches_at(at, false)? {
-            progress.set_at(lua, 3, if end == at { end + 1 } else { end })?;
+            progress.set_at(lua, 1, if end == at { end + 1 } else { end })?;
             return matcher.push_captures(lua, Some((at, end)));
         }
     }
-    progress.set_at(lua, 3, text.len() + 1)?;
+    progress.set_at(lua, 1, text.len() + 1)?;
     args.push(Value::Nil)
 }
 

@@ -8,9 +8,9 @@ use crate::numbers;
 use std::borrow::Cow;
 use std::rc::Rc;
 
-/// Creates a library function, whose results are the values that `body` pushes. Each call checks the kill flag
-/// and charges the script's instruction budget for its argument count. `body` must charge that budget for any
-/// other work that grows with its input.
+/// Creates a library function, whose results are the values that `body` pushes. Each call checks the kill
+/// flag and charges the script's instruction budget for its argument count. `body` must charge that budget
+/// for any other work that grows with its input.
 pub(crate) fn metered<'l>(
     lua: &'l Lua<'_>,
     meter: &Rc<Meter>,

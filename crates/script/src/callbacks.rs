@@ -16,8 +16,8 @@ const UPVALUES_MAX: usize = 256;
 /// The most bytes of strings in a snapshot. They stay in the heap, where no call's memory limit counts them.
 const STRING_BYTES_MAX: usize = 64 << 10;
 
-/// A Lua array: a callback, the instructions that its library was charged, the number of upvalues, and then for
-/// each upvalue its function, its position in that function, and its value.
+/// A Lua array: a callback, the instructions that its library was charged, the number of upvalues, and then
+/// for each upvalue its function, its position in that function, and its value.
 #[derive(Clone, Copy)]
 pub(crate) struct Snapshot<'l>(pub Table<'l>);
 

@@ -362,8 +362,9 @@ impl<H> Run<'_, H> {
         reply
     }
 
-    /// Puts a function's callback in its root, and pushes its snapshot, or `false` if it can't be reused. Runs
-    /// the library unless there is a snapshot already. Either way, the library's instructions are charged.
+    /// Puts a function's callback in its root, and pushes its snapshot, or `false` if it can't be reused.
+    /// Runs the library unless there is a snapshot already. Either way, the library's instructions are
+    /// charged.
     fn push_snapshot(&mut self, function: &str) -> Result<(), Failure> {
         let (lua, root) = (&self.lua, self.sandbox.callback);
         let known = lua.table(self.compiled.snapshots).get(lua, lua.pushed(0));

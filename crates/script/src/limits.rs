@@ -36,8 +36,8 @@ pub const RETAINED_BYTES_MAX: usize = 8 << 20;
 /// The number of instructions between two budget checks by the hook.
 pub(crate) const HOOK_INTERVAL: u32 = 1000;
 
-/// The heap that a conversion is expected to need for each byte of its input. The collector can't run during a
-/// conversion, so it runs before a conversion that would make it due.
+/// The heap that a conversion is expected to need for each byte of its input. The collector can't run during
+/// a conversion, so it runs before a conversion that would make it due.
 pub(crate) const HEAP_BYTES_PER_INPUT_BYTE: usize = 4;
 
 /// The cost of a command in instructions, excluding its reply.

@@ -45,7 +45,8 @@ use std::rc::Rc;
 const UNPROTECTED_MESSAGES: [&str; 3] =
     ["error in error handling", "C stack overflow", "cannot resume non-suspended coroutine"];
 
-/// A Lua state with the libraries `base`, `coroutine`, `table`, `string` and `math`. It belongs to one thread.
+/// A Lua state with the libraries `base`, `coroutine`, `table`, `string` and `math`. It belongs to one
+/// thread.
 pub(crate) struct State {
     main: NonNull<RawState>,
     shared: Rc<Shared>,
@@ -196,8 +197,8 @@ impl Lua<'_> {
 
     /// Frees all garbage.
     pub fn collect(&mut self) {
-        // SAFETY: `&mut self` proves that Rust holds only values that are on the stack. The collector can fail
-        // only for lack of memory, and the limit is lifted.
+        // SAFETY: `&mut self` proves that Rust holds only values that are on the stack. The collector can
+        // fail only for lack of memory, and the limit is lifted.
         self.shared.heap.without_limit(|| unsafe { ffi::lua_gc(self.api(), ffi::LUA_GCCOLLECT, 0) });
     }
 

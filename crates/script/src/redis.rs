@@ -217,7 +217,8 @@ fn reply_error(reason: &str) -> Error {
     ScriptError::Reply(error_reply(reason.as_bytes())).into()
 }
 
-/// Appends a number as Redis 7.2 passes it to a command: an integer without a fraction, and zero without a sign.
+/// Appends a number as Redis 7.2 passes it to a command: an integer without a fraction, and zero without a
+/// sign.
 fn push_number(to: &mut Vec<u8>, number: f64) {
     // Adding zero turns a negative zero into zero.
     match as_integer(number + 0.0).filter(|integer| integer.unsigned_abs() <= 1 << 53) {

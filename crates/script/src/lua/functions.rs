@@ -112,8 +112,9 @@ impl Function<'_> {
 /// The C function behind every Rust function with a body of type `F`.
 unsafe extern "C-unwind" fn call_rust<F: Fn(Lua<'_>) -> Result<()>>(api: *mut ffi::lua_State) -> c_int {
     let state = api.cast::<RawState>();
-    // SAFETY: Lua calls this function through a closure from `new_function`, which lies below the arguments and
-    // holds the address of an `F`. When the body has returned, Rust holds no values, so the collector may run.
+    // SAFETY: Lua calls this function through a closure from `new_function`, which lies below the arguments
+    // and holds the address of an `F`. When the body has returned, Rust holds no values, so the collector may
+    // run.
     unsafe {
         let closure = (*(*state).base.sub(1)).payload.pointer.cast::<RawClosure>();
         let body = &*(*closure).upvalue.payload.pointer.cast::<F>();

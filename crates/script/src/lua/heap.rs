@@ -41,8 +41,8 @@ impl Heap {
 /// Lua's `lua_Alloc`: allocates, resizes or frees a block. Shrinking never fails, as Lua requires.
 ///
 /// # Safety
-/// `shared` points to a `Shared`. `block` is null with an `old_size` of 0, or a block of `old_size` bytes from
-/// this function.
+/// `shared` points to a `Shared`. `block` is null with an `old_size` of 0, or a block of `old_size` bytes
+/// from this function.
 pub(super) unsafe extern "C" fn reallocate(
     shared: *mut c_void,
     block: *mut c_void,

@@ -82,8 +82,8 @@ impl<'f> Lua<'f> {
         unsafe { (*self.state).top = (*self.state).top.sub(count) };
     }
 
-    /// Calls the value pushed at `at`, with all later values as its arguments. Returns true and replaces these
-    /// values by the results, or returns false and replaces them by the error. The function pushed at
+    /// Calls the value pushed at `at`, with all later values as its arguments. Returns true and replaces
+    /// these values by the results, or returns false and replaces them by the error. The function pushed at
     /// `handler`, if any, transforms an error where it is raised.
     #[must_use]
     pub fn call(&mut self, at: usize, handler: Option<usize>) -> bool {
@@ -97,8 +97,8 @@ impl<'f> Lua<'f> {
         status == ffi::LUA_OK
     }
 
-    /// Pops a key and the value below it, and evaluates `value[key]` with metamethods. Returns true and pushes
-    /// the result, or returns false and pushes the error.
+    /// Pops a key and the value below it, and evaluates `value[key]` with metamethods. Returns true and
+    /// pushes the result, or returns false and pushes the error.
     #[must_use]
     pub fn index(&mut self) -> bool {
         assert!(self.height() >= 2);
@@ -114,8 +114,8 @@ impl<'f> Lua<'f> {
         result.is_some()
     }
 
-    /// Compiles source text, never bytecode, for the current globals. Returns true and pushes the function, or
-    /// returns false and pushes the syntax error.
+    /// Compiles source text, never bytecode, for the current globals. Returns true and pushes the function,
+    /// or returns false and pushes the syntax error.
     pub fn compile(&mut self, text: &[u8], name: &CStr) -> Result<bool> {
         if text.first() == Some(&BYTECODE_MARK) {
             return self.push("attempt to load a binary chunk (mode is 't')").map(|()| false);

@@ -13,7 +13,8 @@ use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
 use std::{iter, ptr, slice};
 
-/// The most bytes that a table takes for each entry just after it has grown: both its parts may be half empty.
+/// The most bytes that a table takes for each entry just after it has grown: both its parts may be half
+/// empty.
 const GROWN_ENTRY_BYTES_MAX: usize = 2 * (size_of::<RawValue>() + size_of::<Node>());
 
 /// A Lua value, which stays alive during `'a`. Equal strings have one address, so `==` is Lua's `rawequal`.
@@ -275,8 +276,8 @@ impl Table<'_> {
             #[inline(always)]
             move || {
                 loop {
-                    // SAFETY: the collector can't free the table while the `Lua` is borrowed. The sizes are read
-                    // anew for each slot, and a key is live if its value isn't nil.
+                    // SAFETY: the collector can't free the table while the `Lua` is borrowed. The sizes are
+                    // read anew for each slot, and a key is live if its value isn't nil.
                     unsafe {
                         let (at, array_length) = (position, (*table).array_length as usize);
                         position += 1;
@@ -325,7 +326,8 @@ impl Table<'_> {
         self.array_slot(1).is_none() && self.has_empty_hash_part() || self.pairs(lua).next().is_none()
     }
 
-    /// True if the table has a single node, and the node is free. A table without a hash part is such a table.
+    /// True if the table has a single node, and the node is free. A table without a hash part is such a
+    /// table.
     #[inline]
     fn has_empty_hash_part(self) -> bool {
         // SAFETY: the table is alive, and has at least one node.

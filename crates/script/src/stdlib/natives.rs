@@ -43,8 +43,8 @@ const SHORT_RESULT_BYTES_MAX: usize = 16 << 10;
 
 /// Wraps `string.upper` and the others that build a string.
 pub(crate) fn wrap_string(lua: &Lua<'_>, string: Table<'_>, meter: &Rc<Meter>) -> Result<()> {
-    let changes: [(_, fn(&mut [u8])); 3] = [
-        ("upper", <[u8]>::make_ascii_uppercase),
+    let changes = [
+        ("upper", <[u8]>::make_ascii_uppercase as fn(&mut [u8])),
         ("lower", <[u8]>::make_ascii_lowercase),
         ("reverse", <[u8]>::reverse),
     ];
@@ -221,8 +221,8 @@ pub(crate) fn wrap_callbacks(
     Ok(())
 }
 
-/// The comparator that replaces `<`, or `None` if the sort is short enough to be charged in advance. `less` is
-/// the operator as a Lua function, and `by_bytes` compares two strings and charges for their bytes.
+/// The comparator that replaces `<`, or `None` if the sort is short enough to be charged in advance. `less`
+/// is the operator as a Lua function, and `by_bytes` compares two strings and charges for their bytes.
 fn default_order(args: &Arguments<'_>, list: Table<'_>, less: Root, by_bytes: Root) -> Result<Option<Root>> {
     let length = list.len();
     let (mut strings, mut longest) = (0, 0);
@@ -244,8 +244,8 @@ fn default_order(args: &Arguments<'_>, list: Table<'_>, less: Root, by_bytes: Ro
     Ok(None)
 }
 
-/// Calls the pushed C function with the pushed table and callback. Passes on an error as the script would have
-/// seen it without the wrapper.
+/// Calls the pushed C function with the pushed table and callback. Passes on an error as the script would
+/// have seen it without the wrapper.
 fn call_with_callback(lua: &mut Lua<'_>) -> Result<()> {
     if lua.call(0, None) {
         return Ok(());
@@ -322,9 +322,9 @@ fn wrap(
     add(lua, library, meter, name, move |args| wrapper(args, native))
 }
 
-/// Calls a function that builds its result by copying strings, unless `shortcut` finds the same result sooner.
-/// Charges the script's instruction budget for the result's length. The length isn't known in advance, but the
-/// memory limit bounds it.
+/// Calls a function that builds its result by copying strings, unless `shortcut` finds the same result
+/// sooner. Charges the script's instruction budget for the result's length. The length isn't known in
+/// advance, but the memory limit bounds it.
 fn copying(
     args: &mut Arguments<'_>,
     native: Root,

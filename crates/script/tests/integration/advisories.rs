@@ -98,7 +98,7 @@ fn a_source_that_could_overflow_the_lexer_is_not_compiled() {
 fn a_script_cannot_install_a_finalizer() {
     assert_fails_with("return newproxy(true)", "nonexistent global variable");
     assert_fails_with("setmetatable(cjson.null, {__gc = function() end})", "table expected, got userdata");
-    // Library errors are userdata while they propagate, but no script can catch them in that form.
+    // Library errors are a light userdata while they propagate, but no script can catch them in that form.
     let caught = "local function f() bit.tobit() end \
                   return type(select(2, pcall(f))) .. select(2, xpcall(f, type)) .. type(select(2, coroutine.resume(coroutine.create(f))))";
     assert_eq!(reply_of(caught), r"$18\r\nstringstringstring\r\n");

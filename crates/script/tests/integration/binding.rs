@@ -56,8 +56,8 @@ fn run(interpreter: &mut Interpreter<StringHost>, body: &str, is_function: bool,
     }
 }
 
-/// Raises a limit from `first` in steps of `step` until the script finishes, each time in a state that has just
-/// failed. Every run must stop for `reason`, or give the reply of an unlimited run.
+/// Raises a limit from `first` in steps of `step` until the script finishes, each time in a state that has
+/// just failed. Every run must stop for `reason`, or give the reply of an unlimited run.
 fn sweep(body: &str, is_function: bool, reason: StopReason, (first, step): (usize, usize)) {
     let expected = run(&mut Interpreter::new(), body, is_function, Limits::default());
     assert!(matches!(expected, Outcome::Replied(_)), "{body}: {expected:?}");

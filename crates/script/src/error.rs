@@ -103,6 +103,8 @@ pub(crate) fn rethrow(lua: &Lua<'_>, raised: Value<'_>) -> Error {
     match raised {
         // A catcher that has taken the error passes it on only if the meter has stopped, with its own reason.
         Value::RustError => lua.take_error().unwrap_or_else(|| stop(StopReason::Killed)),
+        // If the stack can't grow, Lua's C functions raise an ordinary error, such as "too many results".
+        _ if lua.has_hit_limit() => stop(StopReason::Memory),
         // `coroutine.wrap` prefixes a location, so compare the suffix.
         Value::String(text) if text.as_bytes().ends_with(OUT_OF_MEMORY) => stop(StopReason::Memory),
         _ => lua.set_root(Root::STASH, raised).err().unwrap_or_else(|| ScriptError::Stashed.into()),

@@ -126,6 +126,7 @@ impl State {
     pub fn enter(&mut self) -> Lua<'_> {
         let lua = Lua { state: self.main.as_ptr(), shared: &self.shared, arguments: 0 };
         lua.truncate(0);
+        self.shared.heap.has_refused.set(false);
         lua
     }
 }
@@ -177,6 +178,11 @@ impl Lua<'_> {
     /// Makes every allocation fail that would grow the heap beyond `bytes`.
     pub fn limit_heap(&self, bytes: usize) {
         self.shared.heap.limit.set(bytes);
+    }
+
+    /// True if the limit has made an allocation fail since [`State::enter`].
+    pub fn has_hit_limit(&self) -> bool {
+        self.shared.heap.has_refused.get()
     }
 
     /// Makes the collector run a whole cycle at once, whenever the heap reaches `percent` of the size that it

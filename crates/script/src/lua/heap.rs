@@ -13,11 +13,13 @@ const ALIGNMENT: usize = 8;
 pub(super) struct Heap {
     pub used: Cell<usize>,
     pub limit: Cell<usize>,
+    /// Whether the limit has made an allocation fail.
+    pub has_refused: Cell<bool>,
 }
 
 impl Default for Heap {
     fn default() -> Self {
-        Self { used: Cell::new(0), limit: Cell::new(usize::MAX) }
+        Self { used: Cell::new(0), limit: Cell::new(usize::MAX), has_refused: Cell::new(false) }
     }
 }
 
@@ -53,6 +55,7 @@ pub(super) unsafe extern "C" fn reallocate(
     let heap = unsafe { &(*shared.cast::<Shared>()).heap };
     let Ok(layout) = Layout::from_size_align(new_size, ALIGNMENT) else { return ptr::null_mut() };
     if new_size > old_size && !heap.has_room(new_size - old_size) {
+        heap.has_refused.set(true);
         return ptr::null_mut();
     }
     heap.used.set(heap.used.get() - old_size + new_size);

@@ -277,7 +277,7 @@ impl Table<'_> {
             move || {
                 loop {
                     // SAFETY: the collector can't free the table while the `Lua` is borrowed. The sizes are
-                    // read anew for each slot, and a key is live if its value isn't nil.
+                    // read again for each slot, and a key is live if its value isn't nil.
                     unsafe {
                         let (at, array_length) = (position, (*table).array_length as usize);
                         position += 1;

@@ -135,6 +135,17 @@ fn a_collection_frees_no_value_that_rust_holds() {
     assert_eq!(reply_of(dropping), r":50\r\n");
 }
 
+/// Lua reports these failures as ordinary errors.
+#[test]
+fn a_stack_that_cannot_grow_stops_the_script() {
+    for body in [
+        "return {pcall(string.byte, s:rep(50), 1, -1)}",
+        "return {coroutine.wrap(function() return unpack({}, 1, 300) end)()}",
+    ] {
+        sweep(body, false, StopReason::Memory, (0, 64));
+    }
+}
+
 #[test]
 fn a_partial_result_may_exhaust_the_memory_at_any_point() {
     let library = source("#!lua name=l\nredis.register_function('f', function(parts) return parts end)");
@@ -155,22 +166,24 @@ fn a_partial_result_may_exhaust_the_memory_at_any_point() {
 /// Lua creates these messages outside any protected call, where a failed allocation ends the process.
 #[test]
 fn an_overflow_of_the_c_stack_may_meet_the_memory_limit() {
-    let body = "local all = {} for i = 1, 210 do \
-                all[i] = coroutine.create(function() return coroutine.resume(all[i + 1]) end) end \
-                return select(-1, coroutine.resume(all[1]))";
-    let script = source(body);
+    // The innermost coroutine allocates nothing after its `resume` has failed.
+    let script = source(
+        "local all = {} for i = 1, 210 do \
+         all[i] = coroutine.create(function() coroutine.resume(all[i + 1]) while true do end end) end \
+         coroutine.resume(all[1])",
+    );
     let run = |memory_bytes| {
-        let request = Call { limits: Limits { memory_bytes, ..Limits::default() }, ..call() };
-        Interpreter::for_short_scripts().eval(&script, &request, StringHost::default()).0
+        let limits = Limits { memory_bytes, instructions: 230_000, ..Limits::default() };
+        Interpreter::for_short_scripts().eval(&script, &Call { limits, ..call() }, StringHost::default()).0
     };
-    assert_eq!(run(8 << 20), Outcome::Replied(b"$16\r\nC stack overflow\r\n".to_vec()));
-    // Bisects to the least limit with which the script finishes, and then tries the limits just below.
+    assert_eq!(run(8 << 20), Outcome::Stopped(StopReason::Instructions));
+    // Bisects to the least limit with which the script gets that far, and then tries the limits just below.
     let (mut low, mut high) = (0, 8 << 20);
     while high - low > 1 {
         let middle = usize::midpoint(low, high);
         if run(middle) == Outcome::Stopped(StopReason::Memory) { low = middle } else { high = middle }
     }
-    for below in (1..400).step_by(8) {
+    for below in (1..1500).step_by(32) {
         assert_eq!(run(high - below), Outcome::Stopped(StopReason::Memory));
     }
 }

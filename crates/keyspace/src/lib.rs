@@ -49,6 +49,10 @@ mod annotations;
 mod assemble;
 /// Immutable byte strings that are cheap to clone.
 mod blob;
+/// The persistent B+tree of encoded blocks, behind streams and the expiry index.
+mod blocks;
+/// Capacities that match the allocator's size classes.
+mod capacity;
 /// Tracking of changed keys.
 mod changed;
 /// The encoding of snapshot chunks.

@@ -210,6 +210,7 @@ impl Store {
         volatile: u64,
         of: impl Fn(&Record) -> Option<UnixMillis>,
     ) {
+        deadlines.check();
         base::invariant!("the index has one deadline for each volatile key", volatile == deadlines.len());
         let indexed: u64 = deadlines
             .due(UnixMillis(u64::MAX))
@@ -242,10 +243,7 @@ fn swap(
     for ((index, before), after) in
         indexes.into_iter().zip(before).zip([new.deadline(), new.field_expiry().first])
     {
-        if before != after {
-            index.remove(before, position);
-            index.add(after, position);
-        }
+        index.replace(before, after, position);
     }
     old
 }
@@ -401,10 +399,7 @@ impl Change<'_> {
                     entry.record.set_revision(meta.revision);
                     entry.record.set_access(meta.access);
                     entry.record.set_frequency(meta.frequency);
-                    if before != meta.expires_at {
-                        store.deadlines.remove(before, position);
-                        store.deadlines.add(meta.expires_at, position);
-                    }
+                    store.deadlines.replace(before, meta.expires_at, position);
                 } else {
                     let indexes = [&mut store.deadlines, &mut store.field_deadlines];
                     let record = Record::of_string(meta, key, (value, annotation));
@@ -660,32 +655,29 @@ impl Change<'_> {
         if at.is_some_and(|at| at <= self.now) {
             return self.remove(position, key);
         }
-        let Some(entry) = self.store.table.get(position, key) else { return false };
-        if !entry.record.is_live(self.now) {
+        let store = &mut *self.store;
+        let Some(Entry { record, .. }) = store.table.get_mut(position, key) else { return false };
+        let deadline = record.deadline();
+        if deadline.is_some_and(|deadline| deadline <= self.now) {
             self.remove(position, key);
             return false;
         }
-        let before = (entry.record.expires_at(), entry.record.deadline());
-        if before.0.is_none() && at.is_none() {
+        if record.expires_at().is_none() && at.is_none() {
             return true;
         }
         self.changed.record(key);
-        self.touched.record(self.store.id, key);
-        if before.0.is_some() != at.is_some() || self.is_unwritten(position, &entry.record) {
-            let mut record = entry.record.with_expiry(at);
+        self.touched.record(store.id, key);
+        let is_unwritten =
+            self.snapshot.as_ref().is_some_and(|it| it.is_unwritten(store.id, position, record));
+        if !is_unwritten && at.is_some_and(|at| record.replace_expiry(at)) {
             record.set_revision(self.revision);
-            let old = self.store.replace(position, record);
+            store.deadlines.replace(deadline, record.deadline(), position);
+        } else {
+            let mut record = record.with_expiry(at);
+            record.set_revision(self.revision);
+            let old = store.replace(position, record);
             self.release_record(position, old);
-            return true;
         }
-        let store = &mut *self.store;
-        let record = &mut store.table.get_mut(position, key).expect("it is still there").record;
-        if let Some(at) = at {
-            record.replace_expiry(at);
-        }
-        record.set_revision(self.revision);
-        store.deadlines.remove(before.1, position);
-        store.deadlines.add(record.deadline(), position);
         true
     }
 }

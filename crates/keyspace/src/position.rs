@@ -37,6 +37,18 @@ impl Position {
         self.0
     }
 
+    /// The position that `Position::bits` has encoded.
+    #[inline]
+    pub(crate) fn of_bits(bits: u64) -> Self {
+        Self(bits)
+    }
+
+    /// The position as a number, which sorts like the position.
+    #[inline]
+    pub(crate) fn bits(self) -> u64 {
+        self.0
+    }
+
     /// The position of a scan cursor.
     pub(crate) fn of_scan(scan: ScanPosition) -> Self {
         Self(u64::from(scan.slot.number()) << HASH_BITS | scan.hash >> (64 - HASH_BITS))

@@ -5,6 +5,7 @@
 //! *upper* bits of the hash, which keeps the arrays in order. An insertion shifts at most one array, however
 //! large the slot is.
 
+use crate::capacity;
 use crate::position::{HASH_BITS, Position};
 use crate::record::Record;
 
@@ -163,9 +164,7 @@ impl Slot {
         match self {
             Slot::Small(entries) => {
                 let removed = entries.remove(entry_index.index as usize);
-                if entries.len() * 2 < entries.capacity() && entries.capacity() > 8 {
-                    entries.shrink_to(entries.len() + entries.len() / 4);
-                }
+                capacity::shrink(entries);
                 removed
             }
             Slot::Large(directory) => {
@@ -284,7 +283,7 @@ impl Directory {
         leaf.prefix &= !(bit | (bit - 1));
         let middle = leaf.entries.partition_point(|entry| entry.position.hash() & bit == 0);
         let entries = leaf.entries.split_off(middle);
-        leaf.entries.shrink_to(LEAF_MAX * 3 / 4);
+        capacity::shrink(&mut leaf.entries);
         let upper = Leaf { prefix: leaf.prefix | bit, depth: leaf.depth, entries };
         let (start, width) = self.cells_of(&upper);
         self.cells[start..start + width].fill(new);
@@ -298,6 +297,7 @@ impl Directory {
     fn remove(&mut self, entry_index: EntryIndex) -> Entry {
         let entries = &mut self.leaves[entry_index.leaf as usize].entries;
         let removed = entries.remove(entry_index.index as usize);
+        capacity::shrink(entries);
         self.len -= 1;
         if entries.len() < LEAF_MERGED / 2 {
             self.merge(entry_index.leaf);
@@ -402,9 +402,7 @@ fn check_order(entries: &[Entry]) {
 
 /// Inserts an entry. The array grows in small steps, because there are many small arrays.
 fn insert(entries: &mut Vec<Entry>, index: usize, entry: Entry) {
-    if entries.len() == entries.capacity() {
-        entries.reserve_exact((entries.len() / 8).max(2));
-    }
+    capacity::reserve(entries, 1);
     entries.insert(index, entry);
 }
 

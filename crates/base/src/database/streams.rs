@@ -1,7 +1,9 @@
 //! The stream interface: entries with increasing ids, and consumer groups. An empty stream keeps its key.
 
 use super::{Direction, WrongType};
+use crate::compact;
 use crate::time::UnixMillis;
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 /// The id of an entry: milliseconds and a sequence number.
@@ -124,42 +126,85 @@ pub enum DeduplicationEdit<'a> {
     CountDuplicate(StreamId),
 }
 
-/// The fields and values of an entry, packed in order. Each is a 4-byte little-endian length and its bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fields<'a>(&'a [u8]);
+/// The fields and values of an entry. Logs and digests hold them packed: each field and then its value, as a
+/// 4-byte little-endian length and its bytes. A stream holds them as two columns, to share the field names.
+#[derive(Clone, Copy, Debug)]
+pub struct Fields<'a> {
+    /// The packed fields and values, or the column of the field names.
+    items: &'a [u8],
+    /// The column of the values, unless the entry is packed.
+    values: Option<&'a [u8]>,
+}
 
 impl<'a> Fields<'a> {
     /// Wraps bytes produced by [`Fields::pack`].
+    #[inline]
     pub fn packed(bytes: &'a [u8]) -> Self {
-        Self(bytes)
+        Self { items: bytes, values: None }
+    }
+
+    /// Wraps a column of field names and a column of values, whose items [`compact::put_slice`] has written.
+    #[inline]
+    pub fn columns(names: &'a [u8], values: &'a [u8]) -> Self {
+        Self { items: names, values: Some(values) }
     }
 
     /// The packed bytes.
-    pub fn bytes(self) -> &'a [u8] {
-        self.0
+    pub fn bytes(self) -> Cow<'a, [u8]> {
+        match self.values {
+            None => Cow::Borrowed(self.items),
+            Some(_) => Cow::Owned(pack(self.items())),
+        }
+    }
+
+    /// The number of packed bytes.
+    pub fn packed_len(self) -> usize {
+        packed_len(self.items())
     }
 
     /// Packs alternating fields and values.
     pub fn pack(items: &[&[u8]]) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(items.iter().map(|item| item.len() + 4).sum());
-        for item in items {
-            // Items come from requests, which are bounded far below 4 GiB.
-            bytes.extend_from_slice(&(item.len() as u32).to_le_bytes());
-            bytes.extend_from_slice(item);
-        }
-        bytes
+        pack(items.iter().copied())
     }
 
     /// Iterates over alternating fields and values.
+    #[inline]
     pub fn items(self) -> impl Iterator<Item = &'a [u8]> + Clone {
-        let mut rest = self.0;
+        let Self { items: mut rest, values: mut other_column } = self;
         core::iter::from_fn(move || {
+            if let Some(other) = &mut other_column {
+                let item = compact::slice(&mut rest).ok()?;
+                core::mem::swap(&mut rest, other);
+                return Some(item);
+            }
             let (length, tail) = rest.split_first_chunk::<4>()?;
             let (item, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
             rest = tail;
             Some(item)
         })
     }
+}
+
+impl PartialEq for Fields<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes() == other.bytes()
+    }
+}
+
+impl Eq for Fields<'_> {}
+
+fn packed_len<'a>(items: impl Iterator<Item = &'a [u8]>) -> usize {
+    items.map(|item| item.len() + 4).sum()
+}
+
+fn pack<'a>(items: impl Iterator<Item = &'a [u8]> + Clone) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(packed_len(items.clone()));
+    for item in items {
+        // Items come from requests, which are bounded far below 4 GiB.
+        bytes.extend_from_slice(&(item.len() as u32).to_le_bytes());
+        bytes.extend_from_slice(item);
+    }
+    bytes
 }
 
 /// A read-only view of a stream.

@@ -1,7 +1,6 @@
 //! Streams: entries by id, consumer groups with their pending entries, and idempotent producers.
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
-use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -9,17 +8,22 @@ use crate::journal::{Command, Translation, streams};
 use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
-use crate::tree::{Element, Tree, slot_bytes};
+use crate::tree::Tree;
 use crate::view::View;
 use base::database::streams::{
     ConsumerInfo, Deduplication, DeduplicationEdit, Fields, GroupInfo, MessageKey, PendingEntry, Stream,
     StreamId, StreamInfo, Streams,
 };
 use base::database::{Direction, WrongType};
+use entries::Entries;
 use groups::Group;
 use producers::Producers;
 use siphasher::sip::SipHasher13;
 
+/// The encoding of consecutive entries.
+mod block;
+/// The entries by id.
+mod entries;
 /// Consumer groups and pending entries lists.
 mod groups;
 /// Splitting streams into snapshot parts, and digests.
@@ -27,33 +31,9 @@ mod parts;
 /// The messages that idempotent XADD remembers.
 mod producers;
 
-/// An entry.
-#[derive(Clone, Debug)]
-struct Entry {
-    id: StreamId,
-    /// The entry's fields and values, as `Fields::pack` encodes them.
-    fields: Blob,
-}
-
-impl Element for Entry {
-    type Key = StreamId;
-
-    fn key(&self) -> StreamId {
-        self.id
-    }
-
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>() + self.fields.heap_bytes()
-    }
-
-    fn relocate(&mut self, range: MovedRange) {
-        self.fields.relocate(range);
-    }
-}
-
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamValue {
-    entries: Tree<Entry>,
+    entries: Entries,
     info: StreamInfo,
     /// The consumer groups, sorted by name.
     groups: Tree<Group>,
@@ -85,17 +65,10 @@ impl StreamValue {
         }
     }
 
-    /// The number of entries whose id is below `id`.
-    fn rank(&self, id: StreamId) -> usize {
-        self.entries.search(id, |entry| entry.id < id)
-    }
-
     /// Deletes an entry. Returns whether it existed.
     fn remove(&mut self, id: StreamId) -> bool {
-        let rank = self.rank(id);
-        let exists = self.entries.get(rank).is_some_and(|entry| entry.id == id);
+        let exists = self.entries.remove(id);
         if exists {
-            self.entries.remove(rank);
             self.info.max_deleted_id = self.info.max_deleted_id.max(id);
         }
         exists
@@ -175,8 +148,8 @@ impl Contents for StreamValue {
     }
 
     fn check(&self, _: MemberOrder) {
-        self.entries.check(|a, b| a.id < b.id);
-        let last = self.entries.last().map(|entry| entry.id);
+        self.entries.check();
+        let last = self.entries.last_id();
         base::invariant!(
             "no stream entry is above the last id",
             last.is_none_or(|id| id <= self.info.last_id)
@@ -202,22 +175,14 @@ impl Stream for StreamValue {
         direction: Direction,
         visit: &mut dyn FnMut(StreamId, Fields<'_>) -> bool,
     ) {
-        let mut visit = |entry: &Entry| visit(entry.id, Fields::packed(entry.fields.bytes()));
-        let below = self.rank(from);
-        let _ = match direction {
-            Direction::Forward => self.entries.iter_from(below).all(&mut visit),
-            Direction::Backward => {
-                let exists = self.entries.get(below).is_some_and(|entry| entry.id == from);
-                match (below + usize::from(exists)).checked_sub(1) {
-                    Some(rank) => self.entries.iter_back_from(rank).all(&mut visit),
-                    None => true,
-                }
-            }
-        };
+        match direction {
+            Direction::Forward => self.entries.walk(from, visit),
+            Direction::Backward => self.entries.walk_back(from, visit),
+        }
     }
 
     fn count_below(&self, id: StreamId) -> usize {
-        self.rank(id)
+        self.entries.count_below(id)
     }
 
     fn group(&self, group: &[u8]) -> Option<GroupInfo> {
@@ -316,7 +281,7 @@ impl Streams for View<'_> {
         let translate = |_: &Self| streams::append(key, id, fields);
         self.edit(key, true, translate, |stream: &mut StreamValue, _, _| {
             assert!(id > stream.info.last_id, "ids only grow");
-            stream.entries.push(Entry { id, fields: Blob::new(fields.bytes()) });
+            stream.entries.insert(id, fields);
             stream.info.last_id = id;
             stream.info.entries_added += 1;
             ((), true)
@@ -336,9 +301,11 @@ impl Streams for View<'_> {
     fn stream_trim(&mut self, key: &[u8], count: usize) -> Result<(), WrongType> {
         let translate = |view: &Self| streams::trim(view, key, count);
         self.edit(key, false, translate, |stream: &mut StreamValue, _, lazy_free| {
-            let entries = stream.entries.remove_range(0, count);
-            let changed = !entries.is_empty();
-            StreamValue { entries, ..StreamValue::default() }.into_collection().release(lazy_free);
+            let changed = count.min(stream.entries.len()) > 0;
+            let entries = stream.entries.trim(count);
+            if entries.len() > 0 {
+                StreamValue { entries, ..StreamValue::default() }.into_collection().release(lazy_free);
+            }
             ((), changed)
         })?;
         Ok(())
@@ -348,7 +315,7 @@ impl Streams for View<'_> {
         let translate = |view: &Self| streams::set_info(view, key, info);
         let set = self.edit(key, false, translate, |stream: &mut StreamValue, _, _| {
             // The last id never falls below that of an existing entry.
-            let newest = stream.entries.last().map_or(StreamId::MIN, |entry| entry.id);
+            let newest = stream.entries.last_id().unwrap_or(StreamId::MIN);
             stream.info = StreamInfo { last_id: info.last_id.max(newest), ..info };
             (true, true)
         })?;

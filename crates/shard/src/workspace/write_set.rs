@@ -332,7 +332,7 @@ impl<'a> Action<'a> {
             Action::StreamAppend { id, fields } => {
                 to.push(20);
                 put_id(to, *id);
-                put_slice(to, fields.bytes());
+                put_slice(to, &fields.bytes());
             }
             Action::StreamRemove { ids } => {
                 to.push(21);

@@ -2,14 +2,13 @@
 //! consumers and pending entries, and then the recorded messages. Every part repeats the stream's metadata. A
 //! part of a group repeats the group's metadata and the consumers of the pending entries in that part.
 
+use super::StreamValue;
 use super::groups::{Consumer, Group, Pending};
-use super::{Entry, StreamValue};
-use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::part::{Budget, Cursor};
 use crate::rdb;
 use crate::types::digest_bytes;
-use base::database::streams::{ConsumerInfo, Deduplication, GroupInfo, Stream, StreamId, StreamInfo};
+use base::database::streams::{ConsumerInfo, Deduplication, Fields, GroupInfo, Stream, StreamId, StreamInfo};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
@@ -104,8 +103,8 @@ impl StreamValue {
         let Cursor { mut group, mut rank, .. } = cursor;
         if group == 0 {
             let entries = self.entries.iter_from(rank);
-            let taken = entries.take_while(|entry| budget.take(16 + entry.fields.bytes().len()));
-            part.entries = taken.map(|entry| (entry.id, entry.fields.bytes().to_vec())).collect();
+            let taken = entries.take_while(|(_, fields)| budget.take(16 + fields.packed_len()));
+            part.entries = taken.map(|(id, fields)| (id, fields.bytes().into_owned())).collect();
             rank += part.entries.len();
             if rank < self.entries.len() {
                 return (part, Some(Cursor { group, rank, ..cursor }));
@@ -142,13 +141,11 @@ impl StreamValue {
             part.recorded.iter().for_each(|recorded| producers.put(recorded.key(), recorded.id));
         }
         for (id, fields) in part.entries {
-            let rank = self.rank(id);
-            if self.entries.get(rank).is_some_and(|entry| entry.id == id) {
+            if !self.entries.insert(id, Fields::packed(&fields)) {
                 return Err(BadChunk("a duplicate stream entry"));
             }
-            self.entries.insert(rank, Entry { id, fields: Blob::new(&fields) });
         }
-        if self.entries.last().is_some_and(|last| last.id > self.info.last_id) {
+        if self.entries.last_id().is_some_and(|last| last > self.info.last_id) {
             return Err(BadChunk("an entry above its stream's last id"));
         }
         for group in part.groups {
@@ -164,9 +161,9 @@ impl StreamValue {
         digest_id(hasher, last_id);
         digest_id(hasher, max_deleted_id);
         digest_numbers(hasher, &[entries_added, self.groups.len() as u64]);
-        for entry in self.entries.iter() {
-            digest_id(hasher, entry.id);
-            digest_bytes(hasher, entry.fields.bytes());
+        for (id, fields) in self.entries.iter_from(0) {
+            digest_id(hasher, id);
+            digest_bytes(hasher, &fields.bytes());
         }
         self.groups.iter().for_each(|group| group.digest(hasher));
         if self.deduplication() != Deduplication::default() {

@@ -47,6 +47,22 @@ pub fn varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
     Err(DecodeError::Invalid("a number"))
 }
 
+/// The varint at the front of `bytes`, and the bytes after it. In a tight loop this function is faster than
+/// [`varint`], because short numbers are decoded in registers.
+#[inline(always)]
+pub fn split_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    #[cold]
+    fn split_long(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
+        Some((varint(&mut bytes).ok()?, bytes))
+    }
+    match *bytes {
+        [] => None,
+        [low @ ..0x80, ref rest @ ..] => Some((low.into(), rest)),
+        [low, high @ ..0x80, ref rest @ ..] => Some((u64::from(low & 0x7f) | u64::from(high) << 7, rest)),
+        _ => split_long(bytes),
+    }
+}
+
 /// Reads exactly `count` bytes.
 #[inline]
 pub fn take<'a>(rest: &mut &'a [u8], count: usize) -> Result<&'a [u8], DecodeError> {
@@ -62,6 +78,13 @@ pub fn slice<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     take(rest, length)
 }
 
+/// The slice at the front of `bytes`, and the bytes after it. See [`split_varint`].
+#[inline(always)]
+pub fn split_slice(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = split_varint(bytes)?;
+    rest.split_at_checked(usize::try_from(length).ok()?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,6 +98,9 @@ mod tests {
             put_varint(&mut bytes, value);
             assert_eq!(bytes.len(), length);
             assert_eq!(varint(&mut &bytes[..]), Ok(value));
+            assert_eq!(split_varint(&bytes[..length - 1]), None);
+            bytes.push(7);
+            assert_eq!(split_varint(&bytes), Some((value, &[7][..])));
         }
         let too_big = [0xff; 9].into_iter().chain([2]).collect::<Vec<u8>>();
         assert!(varint(&mut &too_big[..]).is_err() && varint(&mut &[0x80; 11][..]).is_err());

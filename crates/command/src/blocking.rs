@@ -51,7 +51,7 @@ impl WaitCondition {
     /// True if the command is worth retrying.
     pub fn is_met(&self, db: &dyn Database, key: &[u8]) -> bool {
         let has_newer = |id| match db.stream(key) {
-            Ok(Some(stream)) => streams::newest(stream).is_some_and(|has_newer| has_newer > id),
+            Ok(Some(stream)) => stream.newest_id().is_some_and(|has_newer| has_newer > id),
             _ => false,
         };
         match self {

@@ -9,6 +9,7 @@
 
 use crate::capacity;
 use crate::compaction::{MovedRange, move_node};
+use crate::prefetch::prefetch_slice;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -269,7 +270,8 @@ impl<B: Block> Child<B> {
 
     fn relocate(&mut self, mut range: MovedRange, move_block: fn(&mut B)) {
         match &mut self.node {
-            Node::Leaf(block) => move_block(block),
+            // A block is moved by the step in which it begins.
+            Node::Leaf(block) => range.next_parts(1, self.bytes).for_each(|_| move_block(block)),
             Node::Inner(children) => {
                 for child in move_node(children).into_iter().flatten() {
                     let part = range.next_part(child.bytes);
@@ -317,7 +319,11 @@ impl<B: Block> Child<B> {
 fn index_for<B: Block>(children: &[Child<B>], key: B::Key) -> usize {
     match children {
         [_, second, ..] if key < second.first => 0,
-        [_, .., last] if key < last.first => children.partition_point(|child| child.first <= key) - 1,
+        [_, .., last] if key < last.first => {
+            // Binary search misses the cache at every step unless the whole node is prefetched.
+            prefetch_slice(children);
+            children.partition_point(|child| child.first <= key) - 1
+        }
         _ => children.len() - 1,
     }
 }

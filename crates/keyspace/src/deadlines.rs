@@ -199,7 +199,12 @@ impl DeadlineBlock {
         prefetch_slice(&self.rows);
         let number = |(at, position): Deadline| u128::from(at.0) << 64 | u128::from(position.bits());
         let is_up_to = |index: usize| number(self.get(index)) <= number(deadline);
-        let (mut low, mut len) = (0, self.len());
+        // New deadlines are mostly the latest, and the earliest are removed when they are due.
+        let (mut low, mut len) = match self.len() - 1 {
+            last if is_up_to(last) => return last + 1,
+            last if last == 0 || !is_up_to(1) => (0, 1),
+            last => (0, last),
+        };
         while len > 1 {
             let half = len / 2;
             low = std::hint::select_unpredictable(is_up_to(low + half), low + half, low);

@@ -43,13 +43,13 @@ pub(crate) const REVISION_MAX: u64 = (1 << (8 * REVISION_BYTES)) - 1;
 /// Encodes the absence of a deadline.
 const NEVER: u64 = u64::MAX;
 
-/// The overhead of an allocation, and the size to which it is rounded up, with common allocators.
-const ALLOCATION_OVERHEAD: u64 = 8;
+/// The size to which a small allocation is rounded up.
 const ALLOCATION_STEP: u64 = 16;
-/// The memory of a record's entry in its slot: position, pointer and spare capacity.
-const ENTRY_BYTES: u64 = 28;
-/// The memory of a key's element in an expiry index.
-const DEADLINE_BYTES: u64 = 28;
+/// The memory of a record's entry in its slot: the position, the pointer, the array's spare capacity, and the
+/// gaps that growing arrays leave in the allocator's pages.
+const ENTRY_BYTES: u64 = 36;
+/// The memory of a key's row in an expiry index, with its part of the block's overhead.
+const DEADLINE_BYTES: u64 = 20;
 
 /// One key with its value.
 #[derive(Clone, Debug)]
@@ -368,7 +368,7 @@ impl Record {
     pub(crate) fn cost(&self) -> u64 {
         let (length, collection_bytes) =
             if self.0[0] & LOCATED == 0 { (self.0.len(), 0) } else { self.size_if_dirty() };
-        let bytes = (length as u64 + ALLOCATION_OVERHEAD).next_multiple_of(ALLOCATION_STEP);
+        let bytes = (length as u64).next_multiple_of(ALLOCATION_STEP);
         let deadlines = u64::from(self.deadline().is_some()) + u64::from(self.field_expiry().first.is_some());
         bytes.max(2 * ALLOCATION_STEP) + ENTRY_BYTES + deadlines * DEADLINE_BYTES + collection_bytes
     }

@@ -144,6 +144,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Wraps a column of field names and a column of values, whose items [`compact::put_slice`] has written.
+    /// The names are preceded by the number of items in both columns, as a varint.
     #[inline]
     pub fn columns(names: &'a [u8], values: &'a [u8]) -> Self {
         Self { items: names, values: Some(values) }
@@ -162,6 +163,15 @@ impl<'a> Fields<'a> {
         packed_len(self.items())
     }
 
+    /// The number of fields plus the number of values.
+    #[inline]
+    pub fn count(self) -> usize {
+        match self.values {
+            None => self.items().count(),
+            Some(_) => compact::split_varint(self.items).map_or(0, |(count, _)| count as usize),
+        }
+    }
+
     /// Packs alternating fields and values.
     pub fn pack(items: &[&[u8]]) -> Vec<u8> {
         pack(items.iter().copied())
@@ -170,18 +180,53 @@ impl<'a> Fields<'a> {
     /// Iterates over alternating fields and values.
     #[inline]
     pub fn items(self) -> impl Iterator<Item = &'a [u8]> + Clone {
-        let Self { items: mut rest, values: mut other_column } = self;
-        core::iter::from_fn(move || {
-            if let Some(other) = &mut other_column {
-                let item = compact::slice(&mut rest).ok()?;
-                core::mem::swap(&mut rest, other);
-                return Some(item);
+        let Some(values) = self.values else { return Items::Packed(self.items) };
+        Items::Columns(compact::split_varint(self.items).map_or(&[], |(_, names)| names), values)
+    }
+}
+
+/// See [`Fields::items`].
+#[derive(Clone)]
+enum Items<'a> {
+    Packed(&'a [u8]),
+    /// The rest of the column that has the next item, and the rest of the other column.
+    Columns(&'a [u8], &'a [u8]),
+}
+
+impl<'a> Iterator for Items<'a> {
+    type Item = &'a [u8];
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        match *self {
+            Self::Packed(rest) => {
+                let (length, rest) = rest.split_first_chunk::<4>()?;
+                let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+                *self = Self::Packed(rest);
+                Some(item)
             }
-            let (length, tail) = rest.split_first_chunk::<4>()?;
-            let (item, tail) = tail.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            rest = tail;
-            Some(item)
-        })
+            Self::Columns(rest, other) => {
+                let (item, rest) = compact::split_slice(rest)?;
+                *self = Self::Columns(other, rest);
+                Some(item)
+            }
+        }
+    }
+
+    /// Replies are written through this method, which looks at the variant only once.
+    #[inline]
+    fn fold<T, F: FnMut(T, &'a [u8]) -> T>(mut self, mut folded: T, mut add: F) -> T {
+        let Self::Columns(mut rest, mut other) = self else {
+            while let Some(item) = self.next() {
+                folded = add(folded, item);
+            }
+            return folded;
+        };
+        while let Some((item, tail)) = compact::split_slice(rest) {
+            folded = add(folded, item);
+            (rest, other) = (other, tail);
+        }
+        folded
     }
 }
 
@@ -222,6 +267,15 @@ pub trait Stream {
     fn walk(&self, from: StreamId, direction: Direction, visit: &mut dyn FnMut(StreamId, Fields<'_>) -> bool);
     /// How many entries have an id below `id`; in logarithmic time.
     fn count_below(&self, id: StreamId) -> usize;
+    /// The id of the newest entry.
+    fn newest_id(&self) -> Option<StreamId> {
+        let mut newest = None;
+        self.walk(StreamId::MAX, Direction::Backward, &mut |id, _| {
+            newest = Some(id);
+            false
+        });
+        newest
+    }
 
     /// The metadata of a group.
     fn group(&self, group: &[u8]) -> Option<GroupInfo>;

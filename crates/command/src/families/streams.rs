@@ -29,7 +29,6 @@ mod references;
 /// XNACK.
 mod release;
 
-pub(crate) use ids::newest;
 pub use read::blocking_args;
 pub(crate) use read::{block_ms, claim_idle_ms, wait_conditions};
 

@@ -185,6 +185,10 @@ impl Stream for StreamValue {
         self.entries.count_below(id)
     }
 
+    fn newest_id(&self) -> Option<StreamId> {
+        self.entries.last_id()
+    }
+
     fn group(&self, group: &[u8]) -> Option<GroupInfo> {
         self.find_group(group).map(|group| group.info)
     }

@@ -310,7 +310,7 @@ pub(super) fn xsetid(c: &mut Context<'_>) -> Result<(), Error> {
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
         ));
     }
-    if ids::newest(stream).is_some_and(|newest| id < newest) {
+    if stream.newest_id().is_some_and(|newest| id < newest) {
         return Err(Error::Other(
             "ERR The ID specified in XSETID is smaller than the target stream top item",
         ));

@@ -118,7 +118,7 @@ pub(super) fn write_entry(reply: &mut Writer<'_>, id: StreamId, fields: Fields<'
 pub(super) fn write_entry_with(reply: &mut Writer<'_>, id: StreamId, fields: Fields<'_>, numbers: &[u64]) {
     reply.array(2 + numbers.len());
     write(reply, id);
-    reply.array(fields.items().count());
+    reply.array(fields.count());
     fields.items().for_each(|field| reply.bulk(field));
     numbers.iter().for_each(|number| reply.count(*number));
 }
@@ -138,13 +138,13 @@ pub(super) fn write_entry_at(reply: &mut Writer<'_>, stream: &dyn Stream, id: St
 
 /// True if an entry with this id exists.
 pub fn exists(stream: &dyn Stream, id: StreamId) -> bool {
-    first_from(stream, id, Direction::Forward) == Some(id)
+    first_from(stream, id) == Some(id)
 }
 
-/// The first entry from `from` on in `direction`.
-pub(super) fn first_from(stream: &dyn Stream, from: StreamId, direction: Direction) -> Option<StreamId> {
+/// The first entry from `from` on.
+fn first_from(stream: &dyn Stream, from: StreamId) -> Option<StreamId> {
     let mut found = None;
-    stream.walk(from, direction, &mut |id, _| {
+    stream.walk(from, Direction::Forward, &mut |id, _| {
         found = Some(id);
         false
     });
@@ -153,12 +153,7 @@ pub(super) fn first_from(stream: &dyn Stream, from: StreamId, direction: Directi
 
 /// The oldest entry.
 pub(super) fn oldest(stream: &dyn Stream) -> Option<StreamId> {
-    first_from(stream, StreamId::MIN, Direction::Forward)
-}
-
-/// The newest entry.
-pub(crate) fn newest(stream: &dyn Stream) -> Option<StreamId> {
-    first_from(stream, StreamId::MAX, Direction::Backward)
+    first_from(stream, StreamId::MIN)
 }
 
 /// The number of entries in `from..=to`.

@@ -76,7 +76,7 @@ fn write_ends(reply: &mut Writer<'_>, stream: &dyn Stream) {
     stream.walk_groups(&mut |_, _| groups += 1);
     reply.text("groups");
     reply.count(groups);
-    for (name, edge) in [("first-entry", ids::oldest(stream)), ("last-entry", ids::newest(stream))] {
+    for (name, edge) in [("first-entry", ids::oldest(stream)), ("last-entry", stream.newest_id())] {
         reply.text(name);
         if !edge.is_some_and(|id| ids::write_entry_at(reply, stream, id)) {
             reply.null();

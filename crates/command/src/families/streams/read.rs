@@ -190,7 +190,7 @@ fn resolve_start_id(stream: Option<&dyn Stream>, arg: &[u8]) -> Result<StreamId,
     match arg {
         b"$" => Ok(last),
         // Just before the newest entry; like `$` if the stream is empty.
-        b"+" => Ok(stream.and_then(ids::newest).and_then(StreamId::previous).unwrap_or(last)),
+        b"+" => Ok(stream.and_then(Stream::newest_id).and_then(StreamId::previous).unwrap_or(last)),
         b">" => Err(Error::Other(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
         )),
@@ -397,8 +397,9 @@ fn deliver_new(
         });
         db.group_put(key, group, info)?;
     }
+    let owner = (!delivered.is_empty()).then(|| consumer.into());
     for &(id, deliveries) in &delivered {
-        let pending = PendingEntry { consumer: Some(consumer.into()), delivered_at: now, deliveries };
+        let pending = PendingEntry { consumer: owner.clone(), delivered_at: now, deliveries };
         db.pending_put(key, group, id, pending)?;
     }
     if !delivered.is_empty() {

@@ -12,7 +12,7 @@
 
 use crate::blocks::Block;
 use crate::capacity::{self, size_class};
-use base::compact::{put_slice, put_varint, slice, take, varint};
+use base::compact::{put_slice, put_varint, split_slice, split_varint};
 use base::database::streams::{Fields, StreamId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,8 +26,6 @@ pub(super) const LEN_MAX: usize = LEN_FULL + LEN_FULL / 2;
 const BYTES_MAX: usize = 8 << 10;
 /// An upper bound on the memory of a block's header and of its place in the tree.
 const HEADER_BYTES: usize = 256;
-
-const WELL_FORMED: &str = "a block holds whole entries";
 
 /// Consecutive entries of a stream.
 #[derive(Clone, Debug, Default)]
@@ -64,13 +62,14 @@ pub(super) struct Rows<'a> {
 impl<'a> Iterator for Rows<'a> {
     type Item = Row<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Row<'a>> {
-        let rest = &mut self.rest;
-        let id =
-            StreamId { ms: self.base_ms + varint(rest).ok()?, sequence: varint(rest).expect(WELL_FORMED) };
-        let head = varint(rest).expect(WELL_FORMED) as usize;
-        Some(Row { id, has_own_names: head % 2 == 1, body: take(rest, head / 2).expect(WELL_FORMED) })
+        let (ms, rest) = split_varint(self.rest)?;
+        let (sequence, rest) = split_varint(rest)?;
+        let (head, rest) = split_varint(rest)?;
+        let (body, rest) = rest.split_at(head as usize / 2);
+        self.rest = rest;
+        Some(Row { id: StreamId { ms: self.base_ms + ms, sequence }, has_own_names: head % 2 == 1, body })
     }
 }
 
@@ -86,15 +85,17 @@ impl EntryBlock {
     /// fits into an empty block.
     pub(super) fn try_push(block: &mut Arc<Self>, id: StreamId, fields: Fields<'_>) -> bool {
         let is_first = block.len == 0;
-        let (mut names_bytes, mut values_bytes) = (0, 0);
-        let (mut unmatched, mut has_own_names) = (block.names(), false);
+        let (count, mut values_bytes) = (fields.count() as u64, 0);
+        let mut names_bytes = varint_bytes(count);
+        // The shared names that are left to compare; `None` after a difference.
+        let mut unmatched = split_varint(block.names()).filter(|it| it.0 == count).map(|(_, names)| names);
         let mut items = fields.items();
         while let Some(name) = items.next() {
-            has_own_names = has_own_names || slice(&mut unmatched).ok() != Some(name);
+            unmatched = unmatched.and_then(split_slice).filter(|it| it.0 == name).map(|(_, rest)| rest);
             names_bytes += slice_bytes(name.len());
             values_bytes += items.next().map_or(0, |value| slice_bytes(value.len()));
         }
-        let has_own_names = !is_first && (has_own_names || !unmatched.is_empty());
+        let has_own_names = !is_first && unmatched.is_none();
         let body_bytes = values_bytes + if has_own_names { slice_bytes(names_bytes) } else { 0 };
         let ms = if is_first { 0 } else { id.ms - block.base_ms };
         let head = [ms, id.sequence, 2 * body_bytes as u64 + u64::from(has_own_names)];
@@ -104,24 +105,21 @@ impl EntryBlock {
         }
 
         let block = Arc::make_mut(block);
-        let put_column = |data: &mut Vec<u8>, column: usize| {
-            fields
-                .items()
-                .enumerate()
-                .filter(|(index, _)| index % 2 == column)
-                .for_each(|it| put_slice(data, it.1));
+        let put_names = |data: &mut Vec<u8>| {
+            put_varint(data, count);
+            put_alternate(data, fields.items());
         };
         capacity::reserve(&mut block.data, row_bytes + if is_first { names_bytes } else { 0 });
         if is_first {
-            put_column(&mut block.data, 0);
+            put_names(&mut block.data);
             (block.names_bytes, block.base_ms, block.first) = (names_bytes, id.ms, id);
         }
         head.into_iter().for_each(|number| put_varint(&mut block.data, number));
         if has_own_names {
             put_varint(&mut block.data, names_bytes as u64);
-            put_column(&mut block.data, 0);
+            put_names(&mut block.data);
         }
-        put_column(&mut block.data, 1);
+        put_alternate(&mut block.data, fields.items().skip(1));
         block.last = id;
         block.cost += cost_of(id, names_bytes, values_bytes);
         block.len += 1;
@@ -226,8 +224,8 @@ impl EntryBlock {
     }
 
     #[inline]
-    fn columns<'a>(&'a self, Row { has_own_names, mut body, .. }: Row<'a>) -> (&'a [u8], &'a [u8]) {
-        (if has_own_names { slice(&mut body).expect(WELL_FORMED) } else { self.names() }, body)
+    fn columns<'a>(&'a self, Row { has_own_names, body, .. }: Row<'a>) -> (&'a [u8], &'a [u8]) {
+        if has_own_names { split_slice(body).expect("an entry is whole") } else { (self.names(), body) }
     }
 
     fn cost_of(&self, row: Row<'_>) -> u64 {
@@ -280,6 +278,15 @@ fn cost_of(id: StreamId, names_bytes: usize, values_bytes: usize) -> u64 {
     let body_bytes = slice_bytes(names_bytes) + values_bytes;
     let bytes = varint_bytes(id.ms) + varint_bytes(id.sequence) + slice_bytes(body_bytes);
     (size_class(bytes) + (HEADER_BYTES / 32 + bytes / 16).min(HEADER_BYTES)) as u64
+}
+
+/// Appends every second item, beginning with the first.
+#[inline]
+fn put_alternate<'a>(to: &mut Vec<u8>, mut items: impl Iterator<Item = &'a [u8]>) {
+    while let Some(item) = items.next() {
+        put_slice(to, item);
+        items.next();
+    }
 }
 
 #[inline]

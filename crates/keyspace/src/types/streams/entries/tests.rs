@@ -33,6 +33,7 @@ fn assert_equal(entries: &Entries, model: &Model, rng: &mut Rng) {
     let expected = || model.iter().map(|(id, fields)| (*id, Fields::packed(fields)));
     let rank = rng.below(model.len() as u64 + 2) as usize;
     assert!(entries.iter_from(rank).eq(expected().skip(rank)));
+    assert!(entries.iter_from(0).map(|it| it.1.count()).eq(expected().map(|it| it.1.items().count())));
     assert_eq!((entries.len(), entries.last_id()), (model.len(), model.keys().last().copied()));
     for from in [StreamId::MIN, id_near(model, rng), StreamId::MAX] {
         assert_eq!(entries.count_below(from), model.range(..from).count());
@@ -97,23 +98,33 @@ fn entries_and_their_clones_equal_ordered_maps() {
     }
 }
 
+/// The blocks of tests are short, so the entries are long enough to pay for a block's header.
 #[test]
 fn accounted_memory_covers_the_blocks_even_after_deletions() {
     let id = |number: u64| StreamId { ms: 1_700_000_000_000 + number, sequence: 0 };
-    for value_bytes in [60, 130, 520, 1030, 2050, 2750, 4100, 8200] {
-        let fields =
-            Fields::pack(&[b"sensor", b"7", b"temperature", b"21", b"comment", &vec![0; value_bytes]]);
+    let blocks = |entries: &Entries| entries.blocks.iter_from(0).count();
+    let assert_covered = |entries: &Entries| {
+        let allocated: usize = entries.blocks.iter_from(0).map(|(block, _)| block.allocated_bytes()).sum();
+        assert!(allocated as u64 <= entries.bytes(), "{allocated} bytes count as {}", entries.bytes());
+    };
+    for value_bytes in [1030, 1240, 2000, 2050, 2750, 4100, 8200] {
+        let fields = Fields::pack(&[b"sensor", b"7", b"comment", &vec![0; value_bytes]]);
         let mut entries = Entries::default();
         (0..600).for_each(|number| _ = entries.insert(id(number), Fields::packed(&fields)));
-        let blocks = |entries: &Entries| entries.blocks.iter_from(0).count();
+        assert_covered(&entries);
         let filled = blocks(&entries);
         (0..600).filter(|number| number % 6 > 0).for_each(|number| _ = entries.remove(id(number)));
         assert!(blocks(&entries) <= filled / 2, "{} of {filled} blocks are left", blocks(&entries));
-        let allocated: usize = entries.blocks.iter_from(0).map(|(block, _)| block.allocated_bytes()).sum();
-        assert!(
-            value_bytes < 1000 || allocated as u64 <= entries.bytes(),
-            "{value_bytes}: {allocated} {}",
-            entries.bytes()
-        );
+        assert_covered(&entries);
     }
+}
+
+#[test]
+fn entries_with_equal_field_names_share_them() {
+    let (mut entries, name) = (Entries::default(), [b'n'; 1000]);
+    for ms in 1..=600 {
+        entries.insert(StreamId { ms, sequence: 0 }, Fields::packed(&Fields::pack(&[&name, b"value"])));
+    }
+    let stored: usize = entries.blocks.iter_from(0).map(|(block, _)| block.data_bytes()).sum();
+    assert!(stored < 600 * name.len() / 5, "{stored} bytes");
 }

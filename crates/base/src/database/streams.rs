@@ -215,9 +215,9 @@ impl<'a> Iterator for Items<'a> {
 
     /// Replies are written through this method, which looks at the variant only once.
     #[inline]
-    fn fold<T, F: FnMut(T, &'a [u8]) -> T>(mut self, mut folded: T, mut add: F) -> T {
+    fn fold<T, F: FnMut(T, &'a [u8]) -> T>(self, mut folded: T, mut add: F) -> T {
         let Self::Columns(mut rest, mut other) = self else {
-            while let Some(item) = self.next() {
+            for item in self {
                 folded = add(folded, item);
             }
             return folded;

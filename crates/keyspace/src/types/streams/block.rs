@@ -277,7 +277,9 @@ impl Block for Arc<EntryBlock> {
 fn cost_of(id: StreamId, names_bytes: usize, values_bytes: usize) -> u64 {
     let body_bytes = slice_bytes(names_bytes) + values_bytes;
     let bytes = varint_bytes(id.ms) + varint_bytes(id.sequence) + slice_bytes(body_bytes);
-    (size_class(bytes) + (HEADER_BYTES / 32 + bytes / 16).min(HEADER_BYTES)) as u64
+    // The size class of a block with several entries is up to a quarter larger than the block.
+    let allocated_bytes = if bytes <= BYTES_MAX / 2 { bytes + bytes / 4 } else { size_class(bytes) };
+    (allocated_bytes + (HEADER_BYTES / 32 + bytes / 16).min(HEADER_BYTES)) as u64
 }
 
 /// Appends every second item, beginning with the first.

@@ -74,7 +74,7 @@ impl Spool for Runs {
 fuzz_target!(|input: (Vec<(u8, u16, u8)>, &str, &[u8])| {
     let (changes, name, body) = input;
     let mut sealed = [b"SIHAIBAK", body].concat();
-    sealed.extend(crc32c::crc32c(&sealed).to_le_bytes());
+    sealed.extend(storage::crc32c(&sealed).to_le_bytes());
     let _ = envelope::open("", &sealed, None);
 
     let mut objects = RECORDED.clone();

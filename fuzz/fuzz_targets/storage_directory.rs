@@ -149,7 +149,7 @@ fn seal(disk: &MemoryDisk, name: &str) {
     if name == "sihai" {
         for at in [0, 4096] {
             if let Some(copy) = bytes.get_mut(at..at + 32) {
-                let crc = crc32c::crc32c(&copy[4..]);
+                let crc = storage::crc32c(&copy[4..]);
                 copy[..4].copy_from_slice(&crc.to_le_bytes());
             }
         }
@@ -157,15 +157,15 @@ fn seal(disk: &MemoryDisk, name: &str) {
         for at in headers(&bytes, true) {
             let length = u32::from_le_bytes(bytes[at + 8..at + 12].try_into().expect("four bytes")) as usize;
             if let Some(payload) = bytes.get(at + HEADER_BYTES..(at + HEADER_BYTES).saturating_add(length)) {
-                let crc = crc32c::crc32c(payload);
+                let crc = storage::crc32c(payload);
                 bytes[at + 4..at + 8].copy_from_slice(&crc.to_le_bytes());
             }
-            let crc = crc32c::crc32c(&bytes[at + 4..at + HEADER_BYTES]);
+            let crc = storage::crc32c(&bytes[at + 4..at + HEADER_BYTES]);
             bytes[at..at + 4].copy_from_slice(&crc.to_le_bytes());
         }
     } else {
         for at in headers(&bytes, false) {
-            let crc = crc32c::crc32c(&bytes[at + 4..at + HEADER_BYTES]);
+            let crc = storage::crc32c(&bytes[at + 4..at + HEADER_BYTES]);
             bytes[at..at + 4].copy_from_slice(&crc.to_le_bytes());
         }
     }

@@ -15,6 +15,8 @@
 
 /// The memory that decoding a dump takes.
 mod charge;
+/// The CRC-64 of dumps and files.
+mod checksum;
 /// The pieces of a large JSON document.
 mod document_pieces;
 /// Decoding errors.
@@ -55,6 +57,7 @@ mod write_pieces;
 mod ziplist;
 
 pub use charge::{charge_dump, charge_first_string, restored_bytes};
+pub use checksum::{Checksum, crc64};
 pub(crate) use document_pieces::{Addition, DocumentText};
 pub use error::BadValue;
 pub use foreign::{
@@ -71,8 +74,6 @@ pub use write::{
     write_value, write_value_for,
 };
 pub use write_pieces::PieceEncoder;
-
-use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 /// The version that is written by default.
 pub const VERSION: u16 = 11;
@@ -153,45 +154,10 @@ mod types {
     pub const VALKEY_PATH_HASH: u8 = 23;
 }
 
-/// The CRC-64 variant of Redis's dumps and files.
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-
 /// The bytes of a serialized string value, unless the string is encoded as an integer or compressed.
 pub(crate) fn raw_string_value(typed: &[u8]) -> Option<&[u8]> {
     let mut rest = typed.strip_prefix(&[types::STRING])?;
     string::read_length(&mut rest).ok().and_then(|length| rest.get(..length))
-}
-
-/// The CRC-64 that ends Redis's dumps and files.
-pub fn crc64(bytes: &[u8]) -> u64 {
-    CRC.checksum(bytes)
-}
-
-/// An incremental `crc64`.
-pub struct Checksum(Digest<'static, u64, Table<16>>);
-
-impl Default for Checksum {
-    fn default() -> Self {
-        Self(CRC.digest())
-    }
-}
-
-impl std::fmt::Debug for Checksum {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Checksum").field(&self.0.clone().finalize()).finish()
-    }
-}
-
-impl Checksum {
-    /// Adds bytes.
-    pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    /// The checksum of all bytes added.
-    pub fn finish(self) -> u64 {
-        self.0.finalize()
-    }
 }
 
 /// The dump of a value.

@@ -42,7 +42,7 @@ pub fn header(body: &[u8]) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     let mut to = &mut header[..];
     to.put_u32_le(u32::try_from(body.len()).expect("frames are bounded far below 4 GiB"));
-    to.put_u32_le(crc32c::crc32c(body));
+    to.put_u32_le(storage::crc32c(body));
     header
 }
 
@@ -64,7 +64,7 @@ impl Fragment {
         prefix[..4].copy_from_slice(&self.id.to_le_bytes());
         prefix[4..].copy_from_slice(&narrow(self.length).to_le_bytes());
         front.put_u32_le(narrow(FRAGMENT_PREFIX_BYTES + data.len()) | FRAGMENT_BIT);
-        front.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(prefix), data));
+        front.put_u32_le(storage::crc32c_append(storage::crc32c(prefix), data));
         header
     }
 }
@@ -135,7 +135,7 @@ impl FrameReader {
             }
             self.buffer.advance(HEADER_BYTES);
             let body = self.take(bytes);
-            if crc32c::crc32c(&body) != checksum {
+            if storage::crc32c(&body) != checksum {
                 return Err(FrameError::Corrupt);
             }
             if length & FRAGMENT_BIT == 0 {

@@ -162,7 +162,7 @@ fn read_issuer(ca: &Pair) -> Result<Issuer<'static, KeyPair>, String> {
 /// The parameters of the CA's certificate. Its name is derived from its key, so two CAs can be trusted side
 /// by side, and a later run can compute the name again.
 fn ca_params(key: &KeyPair) -> CertificateParams {
-    let mut params = params(&format!("Sihai CA {:08x}", crc32c::crc32c(key.public_key_raw())), CA_DAYS);
+    let mut params = params(&format!("Sihai CA {:08x}", storage::crc32c(key.public_key_raw())), CA_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

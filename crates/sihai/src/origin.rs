@@ -312,7 +312,7 @@ impl Read for FullSync {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             self.lookahead.extend_from_slice(&chunk[..count]);
-            if let Some(at) = self.lookahead.windows(mark.len()).position(|bytes| bytes == mark) {
+            if let Some(at) = memchr::memmem::find(&self.lookahead, mark) {
                 self.connection.unread(&self.lookahead[at + mark.len()..]);
                 self.lookahead.truncate(at);
                 self.ended = true;

@@ -86,7 +86,7 @@ impl Batch {
         payload(&mut Encoder::new(&mut self.bytes));
         let body = &self.bytes[start + HEADER_BYTES..];
         header.payload_bytes = u32::try_from(body.len()).expect("records are bounded far below 4 GiB");
-        header.payload_crc = crc32c::crc32c(body);
+        header.payload_crc = crate::crc32c(body);
         header.order = self.records.len() as u32;
         header.copy = if duplicated { Copies::First } else { Copies::Only };
         self.bytes.resize(aligned(self.bytes.len()), 0);

@@ -80,8 +80,8 @@ fn merge_pair(one: &[u8], other: &[u8], crc: u32) -> Option<Vec<u8>> {
     };
     // A CRC is linear, so each place changes the CRC by a fixed pattern, whatever is chosen for the other
     // places. In Gray code, each choice differs from the previous choice in a single place.
-    let first = crc32c::crc32c(one);
-    let changes = Vec::from_iter((0..places.len()).map(|nth| crc32c::crc32c(&candidate(1 << nth)) ^ first));
+    let first = crate::crc32c(one);
+    let changes = Vec::from_iter((0..places.len()).map(|nth| crate::crc32c(&candidate(1 << nth)) ^ first));
     let (mut current, mut matches) = (first, Vec::from_iter((first == crc).then_some(0)));
     for step in 1..1u32 << places.len() {
         current ^= changes[step.trailing_zeros() as usize];
@@ -123,7 +123,7 @@ mod tests {
 
     fn original(rng: &mut Rng) -> (Vec<u8>, u32) {
         let bytes = Vec::from_iter((0..40_000).map(|_| rng.below(4) as u8));
-        let crc = crc32c::crc32c(&bytes);
+        let crc = crate::crc32c(&bytes);
         (bytes, crc)
     }
 

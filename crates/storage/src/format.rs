@@ -42,7 +42,7 @@ fn encode(format: Format) -> Vec<u8> {
     copy[12..16].copy_from_slice(&VERSION.to_le_bytes());
     copy[16..20].copy_from_slice(&format.mirror.to_le_bytes());
     copy[20] = u8::from(format.in_use);
-    let crc = crc32c::crc32c(&copy[4..]);
+    let crc = crate::crc32c(&copy[4..]);
     copy[..4].copy_from_slice(&crc.to_le_bytes());
     let mut bytes = vec![0; SECOND_COPY + COPY_BYTES];
     bytes[..COPY_BYTES].copy_from_slice(&copy);
@@ -53,7 +53,7 @@ fn encode(format: Format) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Option<FormatFile> {
     let copy = bytes.get(..COPY_BYTES)?;
     let u32_at = |at: usize| u32::from_le_bytes(copy[at..at + 4].try_into().expect("four bytes"));
-    if copy[4..12] != MAGIC || u32_at(0) != crc32c::crc32c(&copy[4..]) {
+    if copy[4..12] != MAGIC || u32_at(0) != crate::crc32c(&copy[4..]) {
         return None;
     }
     match (u32_at(12), copy[20]) {

@@ -24,6 +24,8 @@
 mod batch;
 /// Verifies a stopped node's directories.
 pub mod check;
+/// CRC-32C, the checksum of records, chunks and frames.
+mod checksum;
 /// Writing, reading, recovering and repairing snapshot chunks.
 mod chunks;
 /// Reading a record or a chunk from several mirrors.
@@ -77,6 +79,7 @@ mod unsynced;
 pub mod value_files;
 
 pub use check::{CheckReport, GroupReport, check};
+pub use checksum::{crc32c, crc32c_append};
 pub use disk::{DetachedFile, Disk, DiskFile, LockError};
 pub use error::{OpenError, ReadError, WriteError};
 pub use format::FORMAT as FORMAT_FILE;

@@ -88,7 +88,7 @@ pub struct ChunkInfo {
 impl ChunkInfo {
     /// Describes `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
-        Self { bytes: bytes.len() as u64, crc: crc32c::crc32c(bytes) }
+        Self { bytes: bytes.len() as u64, crc: crate::crc32c(bytes) }
     }
 }
 

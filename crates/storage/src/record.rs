@@ -138,7 +138,7 @@ impl Header {
         field(44, &self.entries.to_le_bytes());
         field(48, &self.index.0.to_le_bytes());
         field(56, &self.term.0.to_le_bytes());
-        let crc = crc32c::crc32c(&to[4..HEADER_BYTES]);
+        let crc = crate::crc32c(&to[4..HEADER_BYTES]);
         to[..4].copy_from_slice(&crc.to_le_bytes());
     }
 
@@ -154,7 +154,7 @@ impl Header {
             2 => Copies::Second,
             _ => return None,
         };
-        if bytes[14..16] != [0, 0] || u32_at(0) != crc32c::crc32c(&bytes[4..]) {
+        if bytes[14..16] != [0, 0] || u32_at(0) != crate::crc32c(&bytes[4..]) {
             return None;
         }
         let header = Self {

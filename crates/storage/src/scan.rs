@@ -59,7 +59,7 @@ impl SegmentHead {
 pub fn payload<F: DiskFile>(images: &[Image<F>], offset: usize, header: &Header) -> Option<Bytes> {
     let start = offset + HEADER_BYTES;
     let range = start..start.checked_add(header.payload_bytes as usize)?;
-    let if_intact = |bytes: &[u8]| (crc32c::crc32c(bytes) == header.payload_crc).then(|| bytes.to_vec());
+    let if_intact = |bytes: &[u8]| (crate::crc32c(bytes) == header.payload_crc).then(|| bytes.to_vec());
     let merged = || {
         let found =
             Vec::from_iter(images.iter().filter_map(|image| image.with(range.clone(), <[u8]>::to_vec)));

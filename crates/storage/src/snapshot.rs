@@ -60,7 +60,7 @@ pub fn header(group: GroupId, id: SnapshotId, number: u32, info: &ChunkInfo) -> 
     field(32, &id.term.0.to_le_bytes());
     field(40, &group.0.to_le_bytes());
     field(44, &number.to_le_bytes());
-    let crc = crc32c::crc32c(&bytes[4..]);
+    let crc = crate::crc32c(&bytes[4..]);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
     bytes
 }

@@ -559,7 +559,7 @@ fn decode_append(group: GroupId, location: Location, bytes: &[u8]) -> Option<cra
         && header.group == group
         && header.segment == location.segment
         && header.payload_bytes == location.payload_bytes
-        && header.payload_crc == crc32c::crc32c(payload);
+        && header.payload_crc == crate::crc32c(payload);
     match Body::decode(&header, Bytes::copy_from_slice(payload)) {
         Ok(Body::Append(append)) if expected => Some(append),
         _ => None,

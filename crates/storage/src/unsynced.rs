@@ -194,8 +194,7 @@ pub(crate) fn entries_of(contents: &Contents, seal: Seal, bytes: &Bytes) -> OrdM
     while let Some(header) = bytes.get(offset..).and_then(Header::get) {
         let payload = offset + HEADER_BYTES..offset + HEADER_BYTES + header.payload_bytes as usize;
         let is_next = (header.segment, header.batch) == (seal.segment, seal.batch + 1);
-        if !is_next
-            || bytes.get(payload.clone()).is_none_or(|read| crc32c::crc32c(read) != header.payload_crc)
+        if !is_next || bytes.get(payload.clone()).is_none_or(|read| crate::crc32c(read) != header.payload_crc)
         {
             break;
         }

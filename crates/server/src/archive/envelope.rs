@@ -127,7 +127,7 @@ pub fn open(name: &str, sealed: &[u8], key: Option<&Key>) -> Result<Bytes, OpenE
 }
 
 fn checksum(name: &str, bytes: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(name.as_bytes()), bytes)
+    storage::crc32c_append(storage::crc32c(name.as_bytes()), bytes)
 }
 
 #[cfg(test)]

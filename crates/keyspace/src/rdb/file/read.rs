@@ -5,11 +5,10 @@ use super::super::read_pieces::PieceDecoder;
 use super::super::string::{read_number, read_owned, take, take_array, take_byte};
 use super::super::template::{Names, Templates};
 use super::super::{
-    BadValue, CRC, Piece, VERSION_REDIS_8_10, VERSION_VALKEY, VERSION_VALKEY_9_2, Value, module, types,
+    BadValue, Checksum, Piece, VERSION_REDIS_8_10, VERSION_VALKEY, VERSION_VALKEY_9_2, Value, module, types,
 };
 use super::{Item, Key, MAGIC, MAGIC_VALKEY, MAGIC_VALKEY_COMPRESSED, Skipped, opcodes};
 use base::UnixMillis;
-use crc::{Digest, Table};
 
 /// The first version with a checksum at the end.
 const VERSION_CHECKED: u16 = 5;
@@ -30,7 +29,7 @@ pub struct Reader {
     /// No more bytes will come.
     finished: bool,
     state: State,
-    checksum: Digest<'static, u64, Table<16>>,
+    checksum: Checksum,
     database: u64,
     meta: KeyMeta,
     templates: Templates,
@@ -109,7 +108,7 @@ impl Reader {
             wanted: 1,
             finished: false,
             state: State::Header,
-            checksum: CRC.digest(),
+            checksum: Checksum::default(),
             database: 0,
             meta: KeyMeta::default(),
             templates: Templates::default(),
@@ -123,8 +122,7 @@ impl Reader {
     pub fn resume(checkpoint: Checkpoint) -> Self {
         Self {
             state: State::Items { version: checkpoint.version },
-            // The initial value of a digest is given bit-reversed.
-            checksum: CRC.digest_with_initial(checkpoint.checksum.reverse_bits()),
+            checksum: Checksum::resume(checkpoint.checksum),
             database: checkpoint.database,
             position: checkpoint.position,
             ..Self::new()
@@ -151,7 +149,7 @@ impl Reader {
             position: self.position,
             version,
             database: self.database,
-            checksum: self.checksum.clone().finalize(),
+            checksum: self.checksum.finish(),
         })
     }
 
@@ -217,7 +215,7 @@ impl Reader {
             let before = matches!(step, Step::Open { .. }).then(|| self.checkpoint()).flatten();
             if let Step::End { checksum } = step {
                 self.checksum.update(&taken[..1]);
-                if checksum != 0 && checksum != self.checksum.clone().finalize() {
+                if checksum != 0 && checksum != self.checksum.finish() {
                     return Err(BadValue::Checksum);
                 }
             } else {

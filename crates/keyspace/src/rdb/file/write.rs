@@ -3,11 +3,10 @@
 use super::super::string::{write_number, write_string};
 use super::super::write::write_valkey_field;
 use super::super::{
-    CRC, HashField, Outline, PieceEncoder, VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0,
+    Checksum, HashField, Outline, PieceEncoder, VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0,
     VERSION_REDIS_8_8, Value, write_value_for,
 };
 use super::{Key, MAGIC, WITHOUT_PRODUCERS_FIELD, opcodes};
-use crc::{Digest, Table};
 
 /// The start of Valkey's own files, before three digits of version.
 const VALKEY_MAGIC: &[u8] = b"VALKEY";
@@ -19,7 +18,7 @@ const VALKEY_HASH_EXPIRY: u8 = 22;
 pub struct Writer {
     /// Output that hasn't been taken.
     bytes: Vec<u8>,
-    checksum: Digest<'static, u64, Table<16>>,
+    checksum: Checksum,
     version: u16,
     database: Option<u64>,
     streams_without_producers: u64,
@@ -97,7 +96,7 @@ impl Writer {
             Self::VERSION_VALKEY_9 => [VALKEY_MAGIC, format!("{version:03}").as_bytes()].concat(),
             _ => [&MAGIC[..], format!("{version:04}").as_bytes()].concat(),
         };
-        Self { bytes, checksum: CRC.digest(), version, database: None, streams_without_producers: 0 }
+        Self { bytes, checksum: Checksum::default(), version, database: None, streams_without_producers: 0 }
     }
 
     /// Writes an auxiliary field.
@@ -199,7 +198,7 @@ impl Writer {
         }
         self.bytes.push(opcodes::END);
         let mut bytes = self.take();
-        bytes.extend_from_slice(&self.checksum.finalize().to_le_bytes());
+        bytes.extend_from_slice(&self.checksum.finish().to_le_bytes());
         bytes
     }
 }

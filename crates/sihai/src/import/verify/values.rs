@@ -36,7 +36,7 @@ pub fn compare(original: &Version, copy: &Version, is_followed: bool) -> Verdict
     let postponed_max = is_followed.then_some(copy.read_at + COPY_POSTPONE_MS);
     let Err(reason) = check(original, copy, postponed_max) else { return Verdict::Equal };
     let dumps = [original, copy].into_iter().filter_map(|version| version.dump.as_ref());
-    Verdict::Differs { checksum: dumps.fold(0, |sum, dump| crc32c::crc32c_append(sum, dump)), reason }
+    Verdict::Differs { checksum: dumps.fold(0, |sum, dump| storage::crc32c_append(sum, dump)), reason }
 }
 
 fn check(original: &Version, copy: &Version, postponed_max: Option<u64>) -> Result<(), &'static str> {

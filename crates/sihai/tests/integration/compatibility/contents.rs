@@ -113,7 +113,7 @@ impl Transcript<'_> {
     fn add_line(&mut self, command: &str, reply: &str) {
         self.text += &match reply.len() {
             ..=REPLY_BYTES_MAX => format!("{command} -> {reply}\n"),
-            length => format!("{command} -> {length} bytes, CRC {:08x}\n", crc32c::crc32c(reply.as_bytes())),
+            length => format!("{command} -> {length} bytes, CRC {:08x}\n", storage::crc32c(reply.as_bytes())),
         };
     }
 

@@ -19,7 +19,7 @@ const LIBRARY: &str = "#!lua name=kept\nredis.register_function('seven', functio
 fn checksums(dir: &Path) -> OrdMap<PathBuf, u32> {
     let of_entry = |path: PathBuf| match path.is_dir() {
         true => checksums(&path),
-        false => [(path.clone(), crc32c::crc32c(&fs::read(path).expect("it can be read")))].into(),
+        false => [(path.clone(), storage::crc32c(&fs::read(path).expect("it can be read")))].into(),
     };
     fs::read_dir(dir)
         .expect("it exists")

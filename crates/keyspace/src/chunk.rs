@@ -55,9 +55,10 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Begins a chunk of about `budget_bytes`, for a snapshot of the state at `revision`.
-    pub(crate) fn new(revision: Revision, budget_bytes: usize) -> Self {
-        let mut bytes = Vec::new();
+    /// Begins a chunk of about `budget_bytes`, for a snapshot of the state at `revision`. A chunk of up to
+    /// `capacity_bytes` is written without moving it.
+    pub(crate) fn new(revision: Revision, budget_bytes: usize, capacity_bytes: usize) -> Self {
+        let mut bytes = Vec::with_capacity(capacity_bytes);
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&revision.0.to_le_bytes());

@@ -50,6 +50,8 @@ pub(crate) struct Snapshot {
     pub(crate) tables_aside: usize,
     /// Whether each JSON document is written as a single part, which releases before 0.5.0 require.
     pub(crate) keeps_documents_whole: bool,
+    /// The capacity for the next chunk. The first chunk grows from nothing, because a shard may be small.
+    chunk_capacity_bytes: usize,
 }
 
 /// A preserved record, with its collection and the progress on it.
@@ -83,6 +85,7 @@ impl Snapshot {
             restored: BTreeSet::new(),
             tables_aside: 0,
             keeps_documents_whole: false,
+            chunk_capacity_bytes: 0,
         }
     }
 
@@ -167,7 +170,7 @@ impl Snapshot {
         budget_bytes: usize,
     ) -> Option<(Vec<u8>, Vec<Hole>)> {
         base::invariant!("a snapshot pauses during a prepared flush", self.tables_aside == 0);
-        let mut chunk = Writer::new(self.revision, budget_bytes);
+        let mut chunk = Writer::new(self.revision, budget_bytes, self.chunk_capacity_bytes);
         chunk.keeps_documents_whole = self.keeps_documents_whole;
         while !chunk.is_full()
             && (self.write_preserved(lazy_free, &mut chunk) || self.write_long(stores, &mut chunk))
@@ -175,6 +178,9 @@ impl Snapshot {
         while !chunk.is_full() && self.walk(stores, lazy_free, &mut chunk) {
             while !chunk.is_full() && self.write_long(stores, &mut chunk) {}
         }
+        // The last item of a full chunk exceeds the budget, but seldom by more than a whole value.
+        self.chunk_capacity_bytes =
+            if chunk.is_full() { budget_bytes + budget_bytes.min(WHOLE_BYTES_MAX) } else { 0 };
         chunk.finish()
     }
 

@@ -9,7 +9,8 @@ use super::held::{ELEMENT_BYTES, HeldValue, WHOLE_BYTES_MAX, longest_element};
 use base::database::Kind;
 use base::{OrdMap, UnixMillis};
 use keyspace::rdb::file::Key;
-use keyspace::rdb::{Checksum, FilterPart, HashField, Outline, Value, write_dump};
+use keyspace::rdb::{Checksum, FilterPart, HashField, Outline, Value, seal, write_dump, write_typed};
+use std::fmt::NumBuffer;
 use std::ops::RangeInclusive;
 use streams::StreamPlan;
 
@@ -30,10 +31,17 @@ pub type Emit<'a, E> = &'a mut dyn FnMut(Command) -> Result<(), E>;
 /// The commands that restore one key.
 #[derive(Debug)]
 pub struct RestorePlan<'a> {
-    /// A RESTORE of the key. If the value is chunked, the command that resets its staging key.
-    pub first: Command,
+    first: FirstCommand<'a>,
     /// The remaining commands of a chunked value.
-    pub assembly: Option<Assembly<'a>>,
+    pub assembly: Option<Box<Assembly<'a>>>,
+}
+
+#[derive(Debug)]
+enum FirstCommand<'a> {
+    /// A RESTORE of the whole value, which is encoded only when it is sent.
+    Whole { key: &'a Key<HeldValue>, value: &'a Value, replace: bool },
+    /// The command that resets the staging key of a chunked value.
+    Staging(Command),
 }
 
 /// The commands that complete a staging key. They are generated as they are sent.
@@ -85,20 +93,40 @@ impl<'a> RestorePlan<'a> {
                 );
             }
         };
-        let mut command = to_command(&[b"RESTORE", &key.key]);
-        command.push(key.expires_at.map_or(0, absolute_ttl).to_string().into_bytes());
-        command.push(write_dump(value));
-        command.push(b"ABSTTL".to_vec());
+        Ok(Self { first: FirstCommand::Whole { key, value, replace }, assembly: None })
+    }
+
+    /// A RESTORE of the key. If the value is chunked, the command that resets its staging key.
+    pub fn first(&self) -> Command {
+        self.with_first(&mut Vec::new(), to_command)
+    }
+
+    /// Passes the arguments of [`RestorePlan::first`] to `take`, without an allocation for each argument. The
+    /// caller can reuse `dump`, the buffer for the value, for many keys.
+    pub fn with_first<T>(&self, dump: &mut Vec<u8>, take: impl FnOnce(&[&[u8]]) -> T) -> T {
+        let (key, value, replace) = match &self.first {
+            FirstCommand::Whole { key, value, replace } => (key, value, *replace),
+            FirstCommand::Staging(command) => {
+                return take(&Vec::from_iter(command.iter().map(Vec::as_slice)));
+            }
+        };
+        dump.clear();
+        write_typed(dump, value);
+        *dump = seal(std::mem::take(dump));
+        let (mut digits, eviction) = (NumBuffer::new(), eviction_options(key));
+        let ttl = key.expires_at.map_or(0, absolute_ttl).format_into(&mut digits);
+        let mut args: Vec<&[u8]> = Vec::with_capacity(6 + eviction.len());
+        args.extend_from_slice(&[b"RESTORE", &key.key, ttl.as_bytes(), dump, b"ABSTTL"]);
         if replace {
-            command.push(b"REPLACE".to_vec());
+            args.push(b"REPLACE");
         }
-        command.extend(eviction_options(key));
-        Ok(Self { first: command, assembly: None })
+        args.extend(eviction.iter().map(Vec::as_slice));
+        take(&args)
     }
 
     /// All commands at once, for a caller that can't act on their replies one by one.
     pub fn into_commands(self) -> Result<Vec<Command>, String> {
-        let mut commands = vec![self.first];
+        let mut commands = vec![self.first()];
         if let Some(assembly) = self.assembly {
             assembly.emit_chunks(&mut |command| {
                 commands.push(command);
@@ -134,7 +162,7 @@ impl<'a> RestorePlan<'a> {
             to_command(&[b"DEL", &name])
         };
         let assembly = Assembly { name, key, replace, chunk_bytes, stream, has_first_chunk };
-        Ok(Self { first: command, assembly: Some(assembly) })
+        Ok(Self { first: FirstCommand::Staging(command), assembly: Some(Box::new(assembly)) })
     }
 }
 

@@ -334,7 +334,10 @@ impl Worker {
     /// Pipelines the first command of each key. Returns the replies that arrived, and why the others didn't.
     fn send_first_commands(&mut self, items: &[PendingKey<'_>]) -> (Vec<Frame>, Option<Failure>) {
         self.request.clear();
-        items.iter().for_each(|item| push_command(&mut self.request, &item.plan.first));
+        let mut dump = Vec::new();
+        for item in items {
+            item.plan.with_first(&mut dump, |args| push_command(&mut self.request, args));
+        }
         let mut replies = Vec::with_capacity(items.len());
         let mut exchange = || {
             let connection = self.connection.as_mut().ok_or(io::ErrorKind::NotConnected)?;

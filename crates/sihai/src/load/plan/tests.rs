@@ -21,7 +21,7 @@ fn bytes(args: &[&str]) -> Vec<Vec<u8>> {
 fn split(value: HeldValue, chunk_bytes: usize, frame_bytes: usize) -> (Value, Vec<String>) {
     let key = key(Value::String(Vec::new())).map(|_| value);
     let plan = RestorePlan::chunked(&key, staging_key(&key.key), true, chunk_bytes, frame_bytes).unwrap();
-    let (first, name) = (read_dump(&plan.first[3]).unwrap(), text(&vec![staging_key(b"k")]));
+    let (first, name) = (read_dump(&plan.first()[3]).unwrap(), text(&vec![staging_key(b"k")]));
     let commands = plan.into_commands().unwrap();
     (first, commands[1..commands.len() - 2].iter().map(|it| text(it).replace(&name, "k")).collect())
 }
@@ -32,14 +32,14 @@ fn a_small_key_is_one_restore_with_all_metadata() {
     let expiring = Key { expires_at: Some(UnixMillis(7)), frequency: Some(3), ..key(value.clone()) };
     let plan = RestorePlan::new(&expiring, true).unwrap();
     assert!(plan.assembly.is_none());
-    assert_eq!(read_dump(&plan.first[3]), Ok(value));
+    assert_eq!(read_dump(&plan.first()[3]), Ok(value));
     let shown: Command =
-        plan.first.iter().enumerate().filter(|(at, _)| *at != 3).map(|(_, word)| word.clone()).collect();
+        plan.first().iter().enumerate().filter(|(at, _)| *at != 3).map(|(_, word)| word.clone()).collect();
     assert_eq!(text(&shown), "RESTORE k 7 ABSTTL REPLACE FREQ 3");
     let idle = Key { expires_at: Some(UnixMillis(0)), idle_s: Some(5), ..key(Value::String(b"x".to_vec())) };
     let plan = RestorePlan::new(&idle, false).unwrap();
-    assert_eq!(text(&plan.first[4..].to_vec()), "ABSTTL IDLETIME 5");
-    assert_eq!(plan.first[2], b"1", "a time that was over in 1970 is over, not none");
+    assert_eq!(text(&plan.first()[4..].to_vec()), "ABSTTL IDLETIME 5");
+    assert_eq!(plan.first()[2], b"1", "a time that was over in 1970 is over, not none");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_large_key_gets_its_name_and_ttl_after_assembly() {
     let name = staging_key(b"k");
     assert_eq!(base::slot_of(&name), base::slot_of(b"k"));
     assert_eq!(
-        (&plan.first[1], &plan.first[2][..], &plan.first[4][..]),
+        (&plan.first()[1], &plan.first()[2][..], &plan.first()[4][..]),
         (&name, STAGING_TTL_MS, &b"REPLACE"[..])
     );
     let name = text(&vec![name]);

@@ -75,7 +75,7 @@ impl Worker {
                 }
             }
             has_part = true;
-            worker.run_steps(key, &[deletion.clone(), plan.first.clone()])?;
+            worker.run_steps(key, &[deletion.clone(), plan.first()])?;
             plan.assembly.iter().try_for_each(|assembly| worker.complete(assembly, key))
         });
         if result.is_err() && has_part {

@@ -9,13 +9,17 @@
 mod descriptors;
 /// Files of cold values.
 mod detached;
+/// Writes the log past the page cache.
+mod direct;
 
 use descriptors::Descriptors;
+use direct::{DirectWriter, Outcome};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use storage::{Disk, DiskCompletion, DiskFile, DiskRequest, LockError, Store};
 
@@ -43,11 +47,13 @@ pub struct RealDisk {
 #[derive(Debug)]
 pub struct RealFile {
     file: File,
+    /// Only the log's current segment has a direct writer, and only if its file system supports one.
+    direct: Mutex<Option<DirectWriter>>,
 }
 
 impl From<File> for RealFile {
     fn from(file: File) -> Self {
-        Self { file }
+        Self { file, direct: Mutex::new(None) }
     }
 }
 
@@ -151,12 +157,19 @@ impl Disk for RealDisk {
         let file = self
             .descriptors
             .open(&self.at(name), OpenOptions::new().read(true).write(true).create_new(true))?;
-        Ok(RealFile { file })
+        Ok(file.into())
     }
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
         let file = self.descriptors.open(&self.at(name), OpenOptions::new().read(true).write(true))?;
-        Ok(RealFile { file })
+        Ok(file.into())
+    }
+
+    fn open_for_batches(&self, name: &str) -> io::Result<RealFile> {
+        let file = self.open(name)?;
+        *file.direct() =
+            DirectWriter::open(&file.file, |options| self.descriptors.open(&self.at(name), options));
+        Ok(file)
     }
 
     fn open_detached(&self, name: &str) -> io::Result<Box<dyn storage::DetachedFile>> {
@@ -193,29 +206,75 @@ impl Disk for RealDisk {
     }
 
     fn sync_files(files: &[&RealFile]) -> Vec<io::Result<()>> {
-        sync_in_parallel(files)
+        in_parallel(files, RealFile::sync_data)
+    }
+
+    fn write_batch(files: &[&RealFile], offset: u64, bytes: &[u8]) -> Vec<io::Result<()>> {
+        in_parallel(files, |file| file.write_batch(offset, bytes))
     }
 }
 
-/// Syncs all files concurrently. A thread is cheap compared with an fsync, and a single file needs no thread.
-fn sync_in_parallel<F: DiskFile + Sync>(files: &[&F]) -> Vec<io::Result<()>> {
+/// Runs `sync` on all files concurrently. A thread is cheap compared with an fsync, and a single file needs
+/// no thread.
+fn in_parallel<F: Sync>(files: &[&F], sync: impl Fn(&F) -> io::Result<()> + Sync) -> Vec<io::Result<()>> {
     let Some((last, others)) = files.split_last() else { return Vec::new() };
+    let sync = &sync;
     std::thread::scope(|scope| {
         let others: Vec<_> = others
             .iter()
             .map(|file| {
                 let syncing = std::thread::Builder::new().name("mirror".into());
                 // If no thread can be spawned, sync inline.
-                syncing.spawn_scoped(scope, move || file.sync_data()).map_err(|_| file.sync_data())
+                syncing.spawn_scoped(scope, move || sync(file)).map_err(|_| sync(file))
             })
             .collect();
-        let last = last.sync_data();
+        let last = sync(last);
         let results = others.into_iter().map(|syncing| match syncing {
             Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
             Err(result) => result,
         });
         results.chain([last]).collect()
     })
+}
+
+impl RealFile {
+    fn direct(&self) -> MutexGuard<'_, Option<DirectWriter>> {
+        self.direct.lock().expect("a panic while the log is written aborts the process")
+    }
+
+    /// Writes a batch of the log and makes it durable, directly if possible, or else through the page cache.
+    fn write_batch(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let outcome = self.direct().as_mut().map(|direct| direct.write(offset, bytes)).transpose()?;
+        match outcome {
+            Some(Outcome::Durable) => return Ok(()),
+            Some(Outcome::Refused) => self.end_batches(),
+            Some(Outcome::Unsuitable) | None => {}
+        }
+        self.write_at(offset, bytes)?;
+        self.sync_data()
+    }
+
+    /// The file, for a change that bypasses the direct writer and so outdates the writer's copy.
+    fn for_change(&self) -> &File {
+        if let Some(direct) = self.direct().as_mut() {
+            direct.forget_file();
+        }
+        &self.file
+    }
+
+    /// The number of the file's names.
+    fn links(&self) -> io::Result<u64> {
+        // This runs for every batch. Once a file's times have been queried, Linux gives the next write a
+        // fresh timestamp, which costs an update of the inode. So only the number is requested.
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{AtFlags, StatxFlags, statx};
+            if let Ok(found) = statx(&self.file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
+                return Ok(found.stx_nlink.into());
+            }
+        }
+        Ok(self.file.metadata()?.nlink())
+    }
 }
 
 impl DiskFile for RealFile {
@@ -233,7 +292,17 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset)
+        self.for_change().write_all_at(bytes, offset)
+    }
+
+    fn write_with_header(&self, offset: u64, header: &[u8], body: &[u8]) -> io::Result<()> {
+        // A second system call costs less than a copy of a chunk.
+        self.write_at(offset, header)?;
+        self.write_at(offset + header.len() as u64, body)
+    }
+
+    fn end_batches(&self) {
+        *self.direct() = None;
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -245,15 +314,15 @@ impl DiskFile for RealFile {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+        self.links().is_ok_and(|links| links == 0)
     }
 
     fn is_shared(&self) -> bool {
-        self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 1)
+        self.links().is_ok_and(|links| links > 1)
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.file.set_len(length)
+        self.for_change().set_len(length)
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {

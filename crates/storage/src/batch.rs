@@ -2,6 +2,7 @@
 //! `Batch::finish` fills in the fields that depend on the destination (segment, salt, batch number, record
 //! count).
 
+use crate::disk::{ALIGNED_BATCH_BYTES_MIN, BLOCK_BYTES};
 use crate::record::{
     APPEND_BYTES_MAX, COPY_DISTANCE_BYTES, Copies, HEADER_BYTES, Header, Kind, NO_ORDER, aligned,
 };
@@ -13,6 +14,8 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub struct Batch {
     bytes: Vec<u8>,
+    /// The number of unused bytes before the batch, a multiple of 8.
+    lead_bytes: usize,
     records: Vec<PlacedRecord>,
 }
 
@@ -65,9 +68,22 @@ impl Batch {
     /// Empties the batch.
     pub fn clear(&mut self) {
         self.bytes.clear();
+        self.lead_bytes = 0;
         self.records.clear();
         // A rare huge batch shouldn't occupy memory forever.
         self.bytes.shrink_to(16 << 20);
+    }
+
+    /// Empties the batch, for up to `bound` bytes that will be written at `offset`. A long batch is aligned
+    /// in memory as in its segment. The batch's bytes don't depend on that alignment.
+    pub fn clear_for(&mut self, offset: u64, bound: u64) {
+        self.clear();
+        if bound >= ALIGNED_BATCH_BYTES_MIN as u64 {
+            self.bytes.reserve(BLOCK_BYTES + bound as usize);
+            self.lead_bytes =
+                aligned((offset as usize).wrapping_sub(self.bytes.as_ptr().addr()) % BLOCK_BYTES);
+            self.bytes.resize(self.lead_bytes, 0);
+        }
     }
 
     /// Whether the batch has no records.
@@ -91,7 +107,7 @@ impl Batch {
         header.copy = if duplicated { Copies::First } else { Copies::Only };
         self.bytes.resize(aligned(self.bytes.len()), 0);
         self.records.push(PlacedRecord { at: start..self.bytes.len(), header, duplicated });
-        RecordSpan { offset: start as u64, payload_bytes: header.payload_bytes }
+        RecordSpan { offset: (start - self.lead_bytes) as u64, payload_bytes: header.payload_bytes }
     }
 
     /// Adds a record that is written twice.
@@ -168,17 +184,17 @@ impl Batch {
                 Header { copy: Copies::Second, ..record.header }.put(&mut self.bytes[start..]);
             }
         }
-        let counted = self.bytes.len() as u64;
+        let counted = (self.bytes.len() - self.lead_bytes) as u64;
         let mut end = blank(Kind::End, GroupId::META);
         stamp(&mut end);
         push_header(&mut self.bytes, &end);
-        (&self.bytes, counted)
+        (&self.bytes[self.lead_bytes..], counted)
     }
 
     /// Appends `count` zeros to the finished batch and returns its bytes.
     pub fn pad_with_zeros(&mut self, count: u64) -> &[u8] {
         self.bytes.resize(self.bytes.len() + count as usize, 0);
-        &self.bytes
+        &self.bytes[self.lead_bytes..]
     }
 }
 
@@ -236,4 +252,27 @@ pub fn control_bound(payload_bytes: usize) -> u64 {
 /// any.
 pub const fn batch_bound(has_copies: bool) -> u64 {
     (if has_copies { COPY_DISTANCE_BYTES + 2 * HEADER_BYTES } else { HEADER_BYTES }) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_batch_is_aligned_as_in_its_segment_and_keeps_its_bytes() {
+        let payload = Payload::Command(vec![7; ALIGNED_BATCH_BYTES_MIN].into());
+        let entries = [Entry { term: Term(1), index: Index(1), payload }];
+        let encode = |batch: &mut Batch| {
+            batch.control(Kind::Settled, GroupId(1), (Index::ZERO, Term(0)), |_| {});
+            let span = batch.append(GroupId(1), Term(0), &entries);
+            let (bytes, counted) = batch.finish(Destination { segment: 1, salt: 2, batch: 3 });
+            (bytes.as_ptr().addr(), (span.offset, counted, bytes.to_vec()))
+        };
+        let (expected, mut batch) = (encode(&mut Batch::default()).1, Batch::default());
+        for offset in [0, 8, 4088, 70_000] {
+            batch.clear_for(offset, control_bound(0) + append_bound(&entries) + batch_bound(true));
+            let (address, found) = encode(&mut batch);
+            assert!(found == expected && address % BLOCK_BYTES == offset as usize % BLOCK_BYTES, "{offset}");
+        }
+    }
 }

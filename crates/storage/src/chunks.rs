@@ -60,18 +60,21 @@ impl<D: Disk> Store<D> {
         self.open_snapshot(key)?;
         let repaired = self.is_complete(key);
         let table = self.snapshots.get_mut(&key).expect("it was just opened");
-        let (encoded, info) = snapshot::encode(key.0, key.1, number, bytes);
+        let info = ChunkInfo::of(bytes);
+        let header = snapshot::header(key.0, key.1, number, &info);
         let end = table.end;
         if std::mem::replace(&mut table.has_trailing_bytes, true) {
             self.mirrors.each("truncating a snapshot", |mirror| mirror.snapshot(key)?.set_len(end))?;
         }
         let unsynced = self.unsynced_bytes.entry(key).or_default();
-        *unsynced += encoded.len() as u64;
+        *unsynced += header.len() as u64 + info.bytes;
         let sync = repaired || *unsynced >= self.options.snapshot_sync_bytes;
         if sync {
             *unsynced = 0;
         }
-        self.mirrors.each("writing a snapshot", |mirror| mirror.snapshot(key)?.write_at(end, &encoded))?;
+        self.mirrors.each("writing a snapshot", |mirror| {
+            mirror.snapshot(key)?.write_with_header(end, &header, bytes)
+        })?;
         table.has_trailing_bytes = false;
         table.add(number, info);
         if sync {

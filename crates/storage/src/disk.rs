@@ -4,6 +4,12 @@
 
 use std::io;
 
+/// The block size of direct I/O. It suits sectors of 512 and of 4096 bytes.
+pub const BLOCK_BYTES: usize = 4096;
+/// A batch of at least this size has the same position within a block in memory as in its segment, so that a
+/// disk can write the batch without a copy.
+pub const ALIGNED_BATCH_BYTES_MIN: usize = 256 << 10;
+
 /// Why a directory couldn't be locked.
 #[derive(Debug)]
 pub enum LockError {
@@ -29,6 +35,11 @@ pub trait Disk {
     fn create(&self, name: &str) -> io::Result<Self::File>;
     /// Opens a file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
+    /// Like [`Disk::open`], for the segment that [`Disk::write_batch`] will write from now on. The handle may
+    /// hold extra resources for those writes until [`DiskFile::end_batches`].
+    fn open_for_batches(&self, name: &str) -> io::Result<Self::File> {
+        self.open(name)
+    }
     /// Opens a file for other threads. The handle keeps working when the file is deleted.
     fn open_detached(&self, _name: &str) -> io::Result<Box<dyn DetachedFile>> {
         Err(io::ErrorKind::Unsupported.into())
@@ -54,6 +65,18 @@ pub trait Disk {
     /// concurrently, so this takes as long as the slowest.
     fn sync_files(files: &[&Self::File]) -> Vec<io::Result<()>> {
         files.iter().map(|file| file.sync_data()).collect()
+    }
+
+    /// Writes a batch of the log into one segment of each mirror, makes the batch durable, and returns the
+    /// results in the same order. A real disk writes the files concurrently. The bytes before `offset` keep
+    /// their values, but the rest of the batch's last block may be overwritten with zeros.
+    fn write_batch(files: &[&Self::File], offset: u64, bytes: &[u8]) -> Vec<io::Result<()>> {
+        let written = Vec::from_iter(files.iter().map(|file| file.write_at(offset, bytes)));
+        written
+            .into_iter()
+            .zip(files)
+            .map(|(written, file)| written.and_then(|()| file.sync_data()))
+            .collect()
     }
 }
 
@@ -83,6 +106,12 @@ pub trait DiskFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `bytes` at `offset`, growing the file if need be.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Writes `header` at `offset` and `body` directly after it.
+    fn write_with_header(&self, offset: u64, header: &[u8], body: &[u8]) -> io::Result<()> {
+        self.write_at(offset, &[header, body].concat())
+    }
+    /// Releases the resources of [`Disk::open_for_batches`], because no further batch will be written.
+    fn end_batches(&self) {}
     /// Makes the written data and the length durable.
     fn sync_data(&self) -> io::Result<()>;
     /// The file's length.

@@ -96,7 +96,21 @@ impl<D: Disk> Mirrors<D> {
         file: impl Fn(&Mirror<D>) -> &D::File,
     ) -> Result<(), WriteError> {
         let files: Vec<&D::File> = self.good.iter().map(file).collect();
-        let results = D::sync_files(&files).into_iter().enumerate();
+        let results = D::sync_files(&files);
+        self.handle_sync_results(doing, results)
+    }
+
+    /// Writes a batch into a segment of every good mirror, and makes it durable. The write can't be told from
+    /// the sync, so every failure is handled as in [`Mirrors::sync_each`].
+    pub fn write_batch(&mut self, segment: u32, offset: u64, bytes: &[u8]) -> Result<(), WriteError> {
+        let files: Vec<&D::File> = self.good.iter().map(|mirror| &mirror.segments[&segment]).collect();
+        let results = D::write_batch(&files, offset, bytes);
+        self.handle_sync_results("writing and syncing the log", results)
+    }
+
+    /// Handles one result for each good mirror. No failure counts as a full disk.
+    fn handle_sync_results(&mut self, doing: &str, results: Vec<io::Result<()>>) -> Result<(), WriteError> {
+        let results = results.into_iter().enumerate();
         let failures =
             results.filter_map(|(nth, result)| Some((nth, as_sync_failure(result.err()?)))).collect();
         self.handle_failures(doing, failures)

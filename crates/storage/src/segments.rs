@@ -111,6 +111,8 @@ impl<D: Disk> Store<D> {
         });
         // From here on the segment may be part of the log, and it seals the previous one.
         put.map_err(must_not_be_full)?;
+        let ended = self.mirrors.good.iter().filter_map(|mirror| mirror.segments.get(&self.current.segment));
+        ended.for_each(DiskFile::end_batches);
         let length = self.spare_bytes.take().unwrap_or(needed);
         self.written_through =
             if std::mem::take(&mut self.spare_is_used) { length } else { bytes.len() as u64 };
@@ -143,7 +145,7 @@ impl<D: Disk> Store<D> {
         let Some(length) = self.spare_bytes else { return Err(self.full()) };
         let number = self.current.segment + 1;
         self.mirrors.each("beginning a segment", |mirror| {
-            let file = mirror.disk.open(SPARE)?;
+            let file = mirror.disk.open_for_batches(SPARE)?;
             if length < needed {
                 file.allocate(needed)?;
             }

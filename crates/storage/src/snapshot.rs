@@ -65,15 +65,6 @@ pub fn header(group: GroupId, id: SnapshotId, number: u32, info: &ChunkInfo) -> 
     bytes
 }
 
-/// The bytes to append to the file for a chunk.
-pub fn encode(group: GroupId, id: SnapshotId, number: u32, bytes: &[u8]) -> (Vec<u8>, ChunkInfo) {
-    let info = ChunkInfo::of(bytes);
-    let mut to = Vec::with_capacity(CHUNK_HEADER_BYTES + bytes.len());
-    to.extend_from_slice(&header(group, id, number, &info));
-    to.extend_from_slice(bytes);
-    (to, info)
-}
-
 impl ChunkTable {
     /// Records a chunk that was appended.
     pub fn add(&mut self, number: u32, info: ChunkInfo) {

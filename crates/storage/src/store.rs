@@ -4,7 +4,7 @@
 //! 1. Snapshot chunks go to their files.
 //! 2. Space is reserved for the log records. If there is none, the log is unchanged.
 //! 3. The records are encoded and applied to the in-memory index.
-//! 4. They are written with one call and synced once on every mirror.
+//! 4. They are written and made durable with one call for all mirrors.
 //!
 //! From step 3 on, any failure of the last good disk is fatal, because the index is ahead of the disk.
 
@@ -175,8 +175,8 @@ impl<D: Disk> Store<D> {
     }
 
     /// Writes `ops` as one batch into the current segment, which must have room.
-    fn write_batch<'o>(&mut self, ops: impl Iterator<Item = &'o Op>) -> Result<(), WriteError> {
-        self.batch.clear();
+    fn write_batch<'o>(&mut self, ops: impl Iterator<Item = &'o Op> + Clone) -> Result<(), WriteError> {
+        self.batch.clear_for(self.current.offset, ops.clone().map(op_bound).sum::<u64>() + batch_bound(true));
         for op in ops {
             self.encode(op, self.current);
         }
@@ -391,10 +391,7 @@ impl<D: Disk> Store<D> {
         } else {
             bytes
         };
-        self.mirrors
-            .each("writing the log", |mirror| mirror.segments[&at.segment].write_at(at.offset, bytes))
-            .and_then(|()| self.mirrors.sync_each("syncing the log", |mirror| &mirror.segments[&at.segment]))
-            .map_err(must_not_be_full)?;
+        self.mirrors.write_batch(at.segment, at.offset, bytes)?;
         self.current = Current { offset: at.offset + counted, batch: at.batch + 1, ..at };
         Ok(())
     }

@@ -1,4 +1,4 @@
-use super::{RealDisk, is_new, spawn, sync_in_parallel};
+use super::{RealDisk, in_parallel, is_new, spawn};
 use base::log::Payload;
 use base::{Entry, GroupId, Index, ReplicaId, Term};
 use bytes::Bytes;
@@ -6,7 +6,7 @@ use std::io;
 use std::sync::mpsc::channel;
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
-use storage::{DiskCompletion, DiskFile, DiskRequest, Durability, Op, OpenError, Options, Store, Token};
+use storage::{DiskCompletion, DiskRequest, Durability, Op, OpenError, Options, Store, Token};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -72,6 +72,24 @@ fn two_real_directories_mirror_each_other_and_a_lost_one_comes_back() {
     std::fs::remove_dir_all(dir).unwrap();
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn only_the_current_segment_keeps_a_second_descriptor() {
+    let dir = crate::test_dir("descriptors");
+    let (mut store, _) = Store::open(vec![RealDisk::new(&dir)], options()).unwrap();
+    store.write(&[Op::CreateReplica { group: GROUP, replica: ReplicaId::new(1, 1) }]).unwrap();
+    for index in 1..=20 {
+        let large = Entry { payload: Payload::Command(vec![1; 20_000].into()), ..entry(index) };
+        store.write(&[Op::Append { group: GROUP, entries: vec![large] }]).unwrap();
+    }
+    let segments = store.write(&[]).unwrap().segments as usize;
+    let is_segment = |path: &std::path::PathBuf| path.starts_with(&dir) && !path.ends_with(super::LOCK);
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let open = descriptors.filter_map(|it| std::fs::read_link(it.path()).ok()).filter(is_segment).count();
+    assert!(segments > 5 && (segments..=segments + 1).contains(&open), "{open} for {segments} segments");
+    std::fs::remove_dir_all(dir).unwrap();
+}
+
 #[test]
 fn a_directory_is_new_until_something_is_in_it() {
     let dir = crate::test_dir("new");
@@ -90,7 +108,7 @@ struct BarrierFile<'a> {
     fails: bool,
 }
 
-impl DiskFile for BarrierFile<'_> {
+impl BarrierFile<'_> {
     fn sync_data(&self) -> io::Result<()> {
         let (count, changed) = self.syncing;
         let mut count = count.lock().unwrap();
@@ -100,34 +118,14 @@ impl DiskFile for BarrierFile<'_> {
         assert!(!waited.unwrap().1.timed_out(), "the others are synced only when this one is done");
         if self.fails { Err(io::Error::other("it can't be synced")) } else { Ok(()) }
     }
-
-    fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
-        Ok(0)
-    }
-
-    fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        Ok(0)
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn allocate(&self, _: u64) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 #[test]
 fn mirrors_sync_in_parallel_and_fail_independently() {
     let syncing = (Mutex::new(0), Condvar::new());
     let files = [false, true, false].map(|fails| BarrierFile { syncing: &syncing, wanted: 3, fails });
-    let results = sync_in_parallel(&files.each_ref());
+    let results = in_parallel(&files.each_ref(), BarrierFile::sync_data);
     let failed: Vec<bool> = results.iter().map(Result::is_err).collect();
     assert_eq!(failed, [false, true, false]);
-    assert!(sync_in_parallel::<BarrierFile<'_>>(&[]).is_empty());
+    assert!(in_parallel(&[], BarrierFile::sync_data).is_empty());
 }

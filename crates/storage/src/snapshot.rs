@@ -60,18 +60,9 @@ pub fn header(group: GroupId, id: SnapshotId, number: u32, info: &ChunkInfo) -> 
     field(32, &id.term.0.to_le_bytes());
     field(40, &group.0.to_le_bytes());
     field(44, &number.to_le_bytes());
-    let crc = crc32c::crc32c(&bytes[4..]);
+    let crc = crate::crc32c(&bytes[4..]);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
     bytes
-}
-
-/// The bytes to append to the file for a chunk.
-pub fn encode(group: GroupId, id: SnapshotId, number: u32, bytes: &[u8]) -> (Vec<u8>, ChunkInfo) {
-    let info = ChunkInfo::of(bytes);
-    let mut to = Vec::with_capacity(CHUNK_HEADER_BYTES + bytes.len());
-    to.extend_from_slice(&header(group, id, number, &info));
-    to.extend_from_slice(bytes);
-    (to, info)
 }
 
 impl ChunkTable {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use password::PasswordDigest;
 use rules::KeyPattern;
 
+pub(crate) mod changes;
 mod codec;
 pub mod password;
 pub mod permissions;

@@ -7,6 +7,7 @@
 //!
 //! Invariant: node, replica and database ids are never reused.
 
+use crate::acl::changes::UserChanges;
 use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, User};
 use crate::backup::{ContinuousBackup, StoppedBackup};
@@ -60,7 +61,7 @@ pub struct Catalog {
     settings: OrdMap<String, String>,
     version: u32,
     users: OrdMap<Bytes, User>,
-    users_epoch: u64,
+    user_changes: UserChanges,
     scripts: ScriptStore,
     jobs: JobTable,
     topology: Topology,
@@ -169,7 +170,7 @@ impl Catalog {
             settings: settings.into_iter().map(|(key, value)| (key.to_string(), value)).collect(),
             version: initial.version,
             users: initial_users(),
-            users_epoch: 0,
+            user_changes: UserChanges::at(0),
             scripts: ScriptStore::default(),
             jobs: JobTable::default(),
             topology: Topology::default(),
@@ -318,7 +319,13 @@ impl Catalog {
 
     /// A counter that every change of users increments.
     pub fn users_epoch(&self) -> u64 {
-        self.users_epoch
+        self.user_changes.epoch()
+    }
+
+    /// The names of the users that were created, changed or deleted after this users epoch. Returns `None` if
+    /// the catalog doesn't remember all of those names.
+    pub fn users_changed_since(&self, epoch: u64) -> Option<impl Iterator<Item = &Bytes>> {
+        self.user_changes.since(epoch)
     }
 
     /// The function libraries and loaded scripts.

@@ -13,8 +13,8 @@ use crate::frontend::Frontend;
 use base::OrdMap;
 use bytes::Bytes;
 use catalog::Catalog;
+use catalog::acl::DEFAULT;
 use catalog::acl::permissions::{Access, Denied};
-use catalog::acl::{DEFAULT, User};
 use command::{Flags, Spec, id};
 use env::api::ClientId;
 use env::request::ConnectionId;
@@ -44,21 +44,31 @@ impl Users {
         Self { epoch: None, all: OrdMap::new(), default: Arc::new(Access::nobody()) }
     }
 
-    /// Compiles the catalog's users, unless they are current. Returns whether the users were replaced.
+    /// Compiles the users that have changed in the catalog. Returns whether a connection may have outdated
+    /// rules, which isn't the case if users were only added.
     fn refresh(&mut self, meta: &Catalog) -> bool {
         if self.epoch == Some(meta.users_epoch()) {
             return false;
         }
-        let known = &self.all;
-        let compile = |(name, user): (&Bytes, &User)| {
-            let same = known.get(name).filter(|access| access.user() == user);
-            let access = same.cloned().unwrap_or_else(|| Arc::new(Access::new(name.clone(), user.clone())));
-            (name.clone(), access)
+        let names: Vec<Bytes> = match self.epoch.and_then(|epoch| meta.users_changed_since(epoch)) {
+            Some(changed) => changed.cloned().collect(),
+            None => self.all.keys().chain(meta.users().keys()).cloned().collect(),
         };
-        let all: OrdMap<Bytes, Arc<Access>> = meta.users().iter().map(compile).collect();
-        let Some(default) = all.get(DEFAULT).cloned() else { return false };
-        *self = Self { epoch: Some(meta.users_epoch()), all, default };
-        true
+        let mut is_outdated = self.epoch.replace(meta.users_epoch()).is_none();
+        for name in names {
+            let replaced = match meta.users().get_key_value(&name) {
+                Some((_, user)) if self.all.get(&name).is_some_and(|known| known.user() == user) => None,
+                Some((name, user)) => {
+                    self.all.insert(name.clone(), Arc::new(Access::new(name.clone(), user.clone())))
+                }
+                None => self.all.remove(&name),
+            };
+            is_outdated |= replaced.is_some();
+        }
+        if let Some(default) = self.all.get(DEFAULT) {
+            self.default = Arc::clone(default);
+        }
+        is_outdated
     }
 
     /// The user of a connection that hasn't authenticated as another.
@@ -274,7 +284,32 @@ mod tests {
         );
         let default = Arc::clone(users.default());
         catalog.apply(CatalogCommand::SetUser { name: "ann".into(), rules: Vec::new() });
-        assert!(users.refresh(&catalog) && users.get(b"ann").is_some());
+        assert!(!users.refresh(&catalog) && users.get(b"ann").is_some());
         assert!(Arc::ptr_eq(&default, users.default()));
+    }
+
+    #[test]
+    fn the_compiled_users_equal_those_of_the_catalog_however_many_changes_were_missed() {
+        let mut catalog = Catalog::bootstrap(&Config::default().initial_cluster(), 1, [0, 0]);
+        let (mut users, mut rng) = (Users::unknown(), base::Rng::new(1));
+        for changes in [0, 1, 1, 2, 5, 50, 1, 3_000, 1, 20].repeat(2) {
+            for _ in 0..changes {
+                // Few changes concern one of the rare names, so such a change can fall out of the record.
+                let names = if rng.next_u64() % 100 == 0 { 1_000 } else { 10 };
+                let name = bytes::Bytes::from((rng.next_u64() % names).to_string());
+                catalog.apply(match rng.next_u64() % 3 {
+                    0 => CatalogCommand::DeleteUsers { names: vec![name] },
+                    on => {
+                        let rule = catalog::acl::rules::Rule::parse(if on == 1 { b"on" } else { b"off" });
+                        CatalogCommand::SetUser { name, rules: vec![rule.expect("it is valid")] }
+                    }
+                });
+            }
+            let before = users.all.clone();
+            let is_outdated = users.refresh(&catalog);
+            assert!(users.iter().map(|it| (it.name(), it.user())).eq(catalog.users()));
+            let is_kept = |(name, known)| users.all.get(name).is_some_and(|it| Arc::ptr_eq(it, known));
+            assert_eq!(is_outdated, before.is_empty() || !before.iter().all(is_kept));
+        }
     }
 }

@@ -5,9 +5,9 @@
 //! (`handle_wakeup`) starts another attempt, which has its own request id and is executed at most once. This
 //! goes on until an attempt returns data (`handle_attempt_result`) or the command times out.
 //!
-//! If other clients of this node wait for the same key, a new pop most likely has to queue behind them. Such
-//! a pop begins with a *probe*: a query that asks the leader whether the pop must queue, and needs no log
-//! entry.
+//! If other clients of this node wait for the same key, a new pop most likely has to queue behind them. If
+//! this node's replica has none of the keys, the pop most likely finds nothing. In both cases the pop begins
+//! with a *probe*: a query that asks the leader whether the pop must wait, and needs no log entry.
 //!
 //! A client can't read back an element that an attempt has popped. So an attempt in flight is awaited until
 //! its outcome is known, even past the command's timeout, and an attempt that wasn't executed because of
@@ -249,12 +249,9 @@ impl Blocking<'_> {
         let final_reply = client.is_input_closed().then(Bytes::new);
         self.blocked.next += 1;
         let id = self.blocked.next;
-        let mut groups = groups.to_vec();
-        groups.sort_unstable();
-        groups.dedup();
         let command = BlockedCommand {
             ticket,
-            groups,
+            groups: OrdSet::from_iter(groups.iter().copied()).into_iter().collect(),
             registered: false,
             cross_shard,
             spec: invocation.spec,
@@ -282,7 +279,10 @@ impl Blocking<'_> {
         self.blocked.commands.insert(id, command);
         let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
         self.blocked.periodic.extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
-        if !cross_shard && self.blocked.is_likely_to_queue(invocation) {
+        if let (false, [group]) = (cross_shard, groups)
+            && (self.blocked.is_likely_to_queue(invocation)
+                || self.raft.waits().expects_nothing(*group, invocation))
+        {
             self.probe(id);
         } else {
             self.attempt(id, false);
@@ -290,7 +290,7 @@ impl Blocking<'_> {
         true
     }
 
-    /// Asks the leader whether a single-shard pop must queue.
+    /// Asks the leader whether a single-shard pop must wait.
     fn probe(&mut self, id: u64) {
         let (now, blocked) = (self.env.now(), &mut *self.blocked);
         let Some(command) = blocked.commands.get_mut(&id) else { return };

@@ -13,7 +13,7 @@
 //! | quorum read | any other read on one shard | the leader has every acknowledged write |
 //! | plain write | a write or an EXEC on one shard | one log operation is atomic |
 //! | pipeline transaction | small, non-blocking pipelined commands | keeps their order in one quorum round |
-//! | split local read | MGET or EXISTS, if this node leads all their shards | one engine step needs no lock |
+//! | split local read | MGET, EXISTS or DBSIZE, if this node leads all its shards | one step needs no lock |
 //! | split commit | any other MSET, DEL, MGET or EXEC over shards | the commit makes the parts atomic |
 //! | scatter | SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB, FLUSHALL | no key, so every shard has a part |
 //! | optimistic | a script, or a cross-shard command such as RENAME | its writes depend on its reads |

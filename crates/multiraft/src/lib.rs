@@ -126,4 +126,4 @@ pub use replica::large_reads::{ReadSize, returns_values};
 pub use replica::read_windows::can_validate_windows;
 pub use service::Outage;
 pub use snapshot::backup::request_chunk;
-pub use submit::{LocalRead, Parts, UploadedParts};
+pub use submit::{LocalRead, Parts, UploadedParts, encoded_bytes_of};

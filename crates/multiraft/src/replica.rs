@@ -286,6 +286,9 @@ impl Replica {
     pub(crate) fn write(&mut self, cx: &mut Context, waiter: Waiter, op: &Op<'_>) {
         self.end_batch_before(cx, op);
         self.proposals.push(waiter, op, self.id().is_local() && !sync_policy::may_skip_sync(op));
+        if !self.wait_queue.is_empty() {
+            self.record_pushes(cx, op);
+        }
         self.count_write(cx, waiter);
     }
 

@@ -46,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) memory: Memory,
     /// Blocked clients of this node that a local leader has woken.
     pub(crate) wakeups: Vec<u64>,
+    /// The groups whose open batch has new pushes for blocked consumers.
+    pub(crate) pushing: OrdSet<GroupId>,
     /// The digests that this node has asked its own replicas for.
     pub(crate) own_digests: Vec<env::wire::digests::Digests>,
     /// Reads whose log position has been applied, but which first yield to other clients to be served at that

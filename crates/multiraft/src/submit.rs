@@ -10,6 +10,7 @@ use crate::forward::Forwarder;
 use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
+use base::database::Database;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use env::request::{Confirmation, Outcome, Request, Waiter};
@@ -177,6 +178,16 @@ impl MultiRaft {
         replica.machine.read(invocation, self.shared.seeded_read_input(env, read.time, seed), out);
         self.shared.observers.collect_events(env, &mut replica.machine);
     }
+
+    /// Counts a shard's keys for a DBSIZE that `begin_local_read` has just permitted. Returns `None` if the
+    /// shard would reject the command.
+    pub fn count_local_keys(&mut self, read: &LocalRead, invocation: &Invocation<'_>) -> Option<u64> {
+        let machine = &mut self.replicas.get_mut(read.group)?.machine;
+        if machine.checks_routing() && machine.routing_error(&Op::Command(invocation.clone())).is_some() {
+            return None;
+        }
+        Some(machine.keyspace_mut()?.database(invocation.database, read.time).len())
+    }
 }
 
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the
@@ -192,9 +203,15 @@ pub(crate) fn local_leader<'a>(
     replicas.get_mut(group).filter(|replica| replica.is_serving())
 }
 
+/// The usual size of a command's encoding. A buffer of this capacity rarely has to grow.
+#[inline]
+pub fn encoded_bytes_of(command: &Invocation<'_>) -> usize {
+    8 + command.args.iter().map(|arg| arg.len() + 2).sum::<usize>()
+}
+
 #[inline]
 pub(crate) fn encoded(op: &Op<'_>) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(op.commands().iter().map(encoded_bytes_of).sum());
     encode_op(&mut bytes, op);
     bytes
 }

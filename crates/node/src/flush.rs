@@ -29,8 +29,12 @@ impl Node {
     }
 
     /// Phase 1: forwards, proposes, persists and applies. Forwarding sessions go first, because a request
-    /// that a session sends to a local leader should join that leader's batch.
+    /// that a session sends to a local leader should join that leader's batch. So should the pops of the
+    /// clients that wait for a batch's pushes.
     pub(crate) fn replicate(&mut self) {
+        for id in self.raft.waits().wake_before_pushes(&mut Io::new(&mut self.env, &mut self.connections)) {
+            self.frontend().blocking().handle_wakeup(id);
+        }
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.raft.flush_forwarders(io);
         self.raft.flush_groups(io);

@@ -186,6 +186,12 @@ impl Node {
         self.raft.check(&self.env);
     }
 
+    /// Loads the keys that these clients' inputs name into the CPU cache. A driver may call this before it
+    /// steps the node with the inputs. The call changes nothing but the speed.
+    pub fn prefetch<'a>(&self, inputs: impl Iterator<Item = (env::api::ClientId, &'a [u8])>) {
+        self.connections.prefetch_inputs(&self.raft, inputs);
+    }
+
     /// Whether any request is being traced on this node.
     pub fn is_tracing(&self) -> bool {
         self.env.tracer().is_on()

@@ -41,6 +41,12 @@ use tokio::io::AsyncRead;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
 
+/// The most inputs of clients that are collected before they are stepped.
+const SHORT_INPUTS_MAX: usize = 16;
+
+/// A longer input isn't collected: it has a pipeline, which is prefetched by itself, or a large value.
+const SHORT_INPUT_BYTES_MAX: usize = 256;
+
 /// The core that an engine drives: the node, or a test double.
 pub trait NodeCore: Core<Input = Input, Effect = Effect> + 'static {
     /// The node's current status.
@@ -48,6 +54,9 @@ pub trait NodeCore: Core<Input = Input, Effect = Effect> + 'static {
 
     /// See [`node::Node::admits_joiner`].
     fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool>;
+
+    /// See [`node::Node::prefetch`].
+    fn prefetch<'a>(&self, _inputs: impl Iterator<Item = (ClientId, &'a [u8])>) {}
 }
 
 /// A type-erased engine, for inputs that don't come from clients.
@@ -103,6 +112,8 @@ pub struct Engine<C> {
     sockets: Sockets,
     io_threads: RefCell<Option<IoThreads>>,
     last_client: Cell<u64>,
+    /// The clients' short inputs of this round that aren't stepped yet, each with the time of its arrival.
+    short_inputs: RefCell<Vec<(Time, ClientId, Bytes)>>,
     /// Inputs produced while applying effects, stepped after the flush.
     deferred: RefCell<Vec<Input>>,
     links: Rc<Links>,
@@ -138,6 +149,7 @@ impl<C: NodeCore> Engine<C> {
             sockets: Sockets::default(),
             io_threads: RefCell::default(),
             last_client: Cell::new(0),
+            short_inputs: RefCell::default(),
             deferred: RefCell::default(),
             links,
             pending_joins: Rc::default(),
@@ -155,11 +167,33 @@ impl<C: NodeCore> Engine<C> {
         (engine, exited)
     }
 
-    /// Steps the core and asks for a flush at the end of this round.
+    /// Steps the core and asks for a flush at the end of this round. The short inputs of several clients are
+    /// collected first, so that the cache misses of their keys overlap. All inputs keep their order.
     pub fn step(&self, now: Time, input: Input) {
         self.check_wall_clock(now);
-        self.core.borrow_mut().step(now, input, &mut self.out.borrow_mut());
+        match input {
+            Input::Received { client, bytes } if bytes.len() <= SHORT_INPUT_BYTES_MAX => {
+                self.short_inputs.borrow_mut().push((now, client, bytes));
+                if self.short_inputs.borrow().len() == SHORT_INPUTS_MAX {
+                    self.step_short_inputs();
+                }
+            }
+            input => {
+                self.step_short_inputs();
+                self.core.borrow_mut().step(now, input, &mut self.out.borrow_mut());
+            }
+        }
         self.want_flush();
+    }
+
+    fn step_short_inputs(&self) {
+        let (mut inputs, mut core) = (self.short_inputs.borrow_mut(), self.core.borrow_mut());
+        if inputs.len() > 1 {
+            core.prefetch(inputs.iter().map(|(_, client, bytes)| (*client, &bytes[..])));
+        }
+        for (now, client, bytes) in inputs.drain(..) {
+            core.step(now, Input::Received { client, bytes }, &mut self.out.borrow_mut());
+        }
     }
 
     /// Tells the core at the start of a round if the wall clock has jumped. After a machine was suspended,
@@ -311,6 +345,7 @@ impl<C: NodeCore> Engine<C> {
         loop {
             poll_fn(|context| self.poll_due(&mut timer, context)).await;
             self.take_thread_inputs();
+            self.step_short_inputs();
             let now = clock::now();
             self.flush(now);
             let again = self.core.borrow().deadline().is_some_and(|deadline| deadline <= now);

@@ -47,6 +47,10 @@ impl NodeCore for Node {
     fn admits_joiner(&self, password: Option<PasswordDigest>) -> Option<bool> {
         Node::admits_joiner(self, password)
     }
+
+    fn prefetch<'a>(&self, inputs: impl Iterator<Item = (node::api::ClientId, &'a [u8])>) {
+        Node::prefetch(self, inputs);
+    }
 }
 
 /// How an engine has ended, unless it has failed.

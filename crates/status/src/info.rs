@@ -13,7 +13,10 @@ use crate::sentinel::{Port, other_sentinels, primary_address};
 use crate::value_cache::{self, ValueCacheStatus};
 use catalog::settings::failover::ClusterEmulation;
 use env::api::Config;
-use std::fmt::{Display, Write};
+use fields::Fields;
+use std::fmt::Write;
+
+mod fields;
 
 /// The sections in order: the name by which each is requested, its title, and its writer.
 const SECTIONS: [(&str, &str, Fill); 17] = [
@@ -53,7 +56,7 @@ pub fn is_requested<A: AsRef<[u8]>>(arguments: &[A], name: &str) -> bool {
 
 /// The reply to INFO with these arguments. Unknown names are ignored, as in Redis.
 pub fn info<A: AsRef<[u8]>>(status: &Status, config: &Config, arguments: &[A]) -> String {
-    let mut fields = Fields { text: String::with_capacity(4 << 10) };
+    let mut fields = Fields { text: String::with_capacity(6 << 10) };
     for (_, title, fill) in SECTIONS.into_iter().filter(|(name, ..)| is_requested(arguments, name)) {
         fields.section(title);
         fill(&mut fields, status, config);
@@ -97,38 +100,6 @@ pub fn sentinel_info<A: AsRef<[u8]>>(
         }
     }
     fields.text
-}
-
-struct Fields {
-    text: String,
-}
-
-impl Fields {
-    fn section(&mut self, title: &str) {
-        if !self.text.is_empty() {
-            self.text.push_str("\r\n");
-        }
-        self.line(format_args!("# {title}"));
-    }
-
-    fn field(&mut self, name: impl Display, value: impl Display) {
-        self.line(format_args!("{name}:{value}"));
-    }
-
-    /// Writes a size in bytes, and again in human-readable form.
-    fn size(&mut self, name: &str, bytes: u64) {
-        self.field(name, bytes);
-        self.field(format_args!("{name}_human"), human(bytes));
-    }
-
-    fn flag(&mut self, name: &str, value: bool) {
-        self.field(name, u8::from(value));
-    }
-
-    fn line(&mut self, line: impl Display) {
-        // Writing to a String can't fail.
-        let _ = write!(self.text, "{line}\r\n");
-    }
 }
 
 /// A size in Redis's human-readable form: two decimals, from kilobytes on.
@@ -437,7 +408,7 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     fields.field("cluster_id", format_args!("{:032x}", status.cluster));
     fields.field("cluster_version", status.cluster_version);
     fields.flag("cluster_version_hold", status.cluster_version_hold);
-    fields.field("node_id", status.me);
+    fields.field("node_id", status.me.0);
     fields.flag("ready", status.ready);
     fields.field("nodes_refusing_writes", status.nodes.iter().filter(|it| it.is_refusing_writes()).count());
     for (number, why) in status.not_ready.iter().enumerate() {

@@ -48,7 +48,7 @@ impl Catalog {
             CatalogCommand::SetAddresses { node, addresses } => self.set_addresses(node, addresses),
             CatalogCommand::ReplaceReplica { group, replica } => self.replace_replica(group, replica),
             CatalogCommand::Set { key, value } => self.set(key, value),
-            CatalogCommand::Unset { key } => self.unset(&key),
+            CatalogCommand::Unset { key } => self.set_all(vec![Setting { key, value: None }]),
             CatalogCommand::SetAll { settings } => self.set_all(settings),
             CatalogCommand::SwapDatabases { a, b } => self.swap_unfenced(Pair(a, b)),
             CatalogCommand::Swap(step) => self.step_swap(step),
@@ -281,44 +281,34 @@ impl Catalog {
     }
 
     pub(super) fn set(&mut self, key: String, value: String) -> Result<CatalogOutcome, String> {
-        if setting::IMMUTABLE.contains(&key.as_str()) {
-            return Err(format!("{key} is settled when a cluster is founded"));
-        }
-        if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
-            return Err("the setting is too long".to_string());
-        }
-        if key == setting::REQUIREPASS {
-            let digest = PasswordDigest::parse(&value);
-            self.set_password(Some(digest.ok_or("a password is kept as its digest only")?));
-            return Ok(CatalogOutcome::Done);
-        }
-        if self.settings.len() >= SETTINGS_MAX && !self.settings.contains_key(&key) {
-            return Err("there are too many settings".to_string());
-        }
-        self.settings.insert(key, value);
-        Ok(CatalogOutcome::Done)
+        self.set_all(vec![Setting { key, value: Some(value) }])
     }
 
-    fn set_all(&mut self, settings: Vec<Setting>) -> Result<CatalogOutcome, String> {
-        let mut changed = self.clone();
-        for Setting { key, value } in settings {
-            match value {
-                Some(value) => changed.set(key, value)?,
-                None => changed.unset(&key)?,
+    fn set_all(&mut self, changes: Vec<Setting>) -> Result<CatalogOutcome, String> {
+        let (mut settings, mut passwords) = (self.settings.clone(), Vec::new());
+        for Setting { key, value } in changes {
+            if setting::IMMUTABLE.contains(&key.as_str()) {
+                return Err(format!("{key} is settled when a cluster is founded"));
+            }
+            let Some(value) = value else {
+                passwords.extend((key == setting::REQUIREPASS).then_some(None));
+                settings.remove(&key);
+                continue;
             };
+            if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+                return Err("the setting is too long".to_string());
+            }
+            if key == setting::REQUIREPASS {
+                let digest = PasswordDigest::parse(&value).ok_or("a password is kept as its digest only")?;
+                passwords.push(Some(digest));
+            } else if settings.len() >= SETTINGS_MAX && !settings.contains_key(&key) {
+                return Err("there are too many settings".to_string());
+            } else {
+                settings.insert(key, value);
+            }
         }
-        *self = changed;
-        Ok(CatalogOutcome::Done)
-    }
-
-    fn unset(&mut self, key: &str) -> Result<CatalogOutcome, String> {
-        if setting::IMMUTABLE.contains(&key) {
-            return Err(format!("{key} is settled when a cluster is founded"));
-        }
-        if key == setting::REQUIREPASS {
-            self.set_password(None);
-        }
-        self.settings.remove(key);
+        self.settings = settings;
+        passwords.into_iter().for_each(|password| self.set_password(password));
         Ok(CatalogOutcome::Done)
     }
 
@@ -327,7 +317,7 @@ impl Catalog {
         let user = self.users.entry(Bytes::from_static(DEFAULT)).or_default();
         user.any_password = password.is_none();
         user.passwords = password.into_iter().collect();
-        self.users_epoch += 1;
+        self.user_changes.record([DEFAULT]);
     }
 
     fn set_user(&mut self, name: Bytes, rules: &[Rule]) -> Result<CatalogOutcome, String> {
@@ -346,8 +336,8 @@ impl Catalog {
                 USER_BYTES_MAX
             ));
         }
+        self.user_changes.record([&name[..]]);
         self.users.insert(name, user);
-        self.users_epoch += 1;
         Ok(CatalogOutcome::Done)
     }
 
@@ -355,9 +345,11 @@ impl Catalog {
         if names.iter().any(|name| name == DEFAULT) {
             return Err("The 'default' user cannot be removed".to_string());
         }
-        let count = names.iter().filter(|name| self.users.remove(*name).is_some()).count();
-        self.users_epoch += u64::from(count > 0);
-        Ok(CatalogOutcome::Deleted(count as u32))
+        let deleted = Vec::from_iter(names.iter().filter(|name| self.users.remove(*name).is_some()));
+        if !deleted.is_empty() {
+            self.user_changes.record(deleted.iter().map(|name| &name[..]));
+        }
+        Ok(CatalogOutcome::Deleted(deleted.len() as u32))
     }
 
     /// Marks `node` and its host's additional engines as removed. The caller must then call `place`.

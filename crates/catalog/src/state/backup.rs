@@ -128,11 +128,11 @@ impl Catalog {
             restored.passwords.retain(|password| !own.contains(password));
             restored.passwords.splice(..0, own.iter().copied());
         }
+        self.user_changes.record(users.keys().map(|name| &name[..]));
         self.users.extend(users);
         if self.users.len() > USERS_MAX {
             return Err(format!("there would be more than {USERS_MAX} users: remove some"));
         }
-        self.users_epoch += 1;
         self.settings.remove(setting::RESTORE);
         Ok(())
     }

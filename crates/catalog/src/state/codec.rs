@@ -4,6 +4,7 @@
 //! invariant is rejected as corrupt.
 
 use super::{Catalog, Member, MemberState, initial_users, setting};
+use crate::acl::changes::UserChanges;
 use crate::acl::password::PasswordDigest;
 use crate::backup::{ContinuousBackup, Coverage, Findings};
 use crate::member::Addresses;
@@ -85,7 +86,7 @@ impl Encode for Catalog {
         self.settings.encode(to);
         to.u32(self.version);
         self.users.encode(to);
-        to.u64(self.users_epoch);
+        to.u64(self.users_epoch());
         self.scripts.encode(to);
         if format == WITHOUT_TOPOLOGY {
             self.jobs.encode(to);
@@ -137,7 +138,7 @@ impl Decode for Catalog {
             settings: decode_map(from)?,
             version: from.u32()?,
             users: initial_users(),
-            users_epoch: 0,
+            user_changes: UserChanges::at(0),
             scripts: ScriptStore::default(),
             jobs: JobTable::default(),
             topology: Topology::default(),
@@ -150,7 +151,7 @@ impl Decode for Catalog {
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from)?;
-            catalog.users_epoch = from.u64()?;
+            catalog.user_changes = UserChanges::at(from.u64()?);
         } else if let Some(password) = catalog.settings.remove(setting::REQUIREPASS) {
             catalog.set_password(PasswordDigest::parse(&password));
         }

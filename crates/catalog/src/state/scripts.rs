@@ -99,29 +99,48 @@ impl ScriptStore {
 
     /// Adds libraries atomically.
     pub(super) fn put(&mut self, libraries: Vec<LibraryRecord>, policy: RestorePolicy) -> Result<(), String> {
-        let mut after = if policy == RestorePolicy::Flush { OrdMap::new() } else { self.libraries.clone() };
+        if policy == RestorePolicy::Flush {
+            let mut fresh = Self::default();
+            fresh.put(libraries, RestorePolicy::Add)?;
+            (self.libraries, self.functions) = (fresh.libraries, fresh.functions);
+            return Ok(());
+        }
+        let mut added = OrdMap::new();
         for library in libraries {
             if library.functions.is_empty() {
                 return Err("No functions registered".into());
             }
             let name = library.name.clone();
-            if after.insert(name.clone(), Arc::new(library)).is_some() && policy != RestorePolicy::Replace {
+            let exists = added.insert(name.clone(), Arc::new(library)).is_some();
+            if (exists || self.libraries.contains_key(&name)) && policy != RestorePolicy::Replace {
                 return Err(format!("Library {name} already exists"));
             }
         }
-        if after.len() > LIBRARIES_MAX {
+        let after = || self.libraries.iter().filter(|(name, _)| !added.contains_key(*name)).chain(&added);
+        let (count, bytes) =
+            after().fold((0, 0), |(count, bytes), (_, it)| (count + 1, bytes + it.code.len()));
+        if count > LIBRARIES_MAX {
             return Err(format!(
                 "there would be more than {LIBRARIES_MAX} libraries (libraries-max): delete some"
             ));
         }
-        let bytes: usize = after.values().map(|library| library.code.len()).sum();
         if bytes > LIBRARIES_BYTES_MAX {
             return Err(format!(
                 "the libraries would take more than {LIBRARIES_BYTES_MAX} bytes (libraries-bytes-max): delete some"
             ));
         }
-        self.functions = index(&after).map_err(|function| format!("Function {function} already exists"))?;
-        self.libraries = after;
+        let is_taken = |function| self.functions.get(function).is_some_and(|(of, _)| !added.contains_key(of));
+        let functions = match index(&added) {
+            Ok(functions) if !functions.keys().any(is_taken) => functions,
+            // The error names the first collision in the order of all libraries.
+            _ => index(&after().map(|(name, it)| (name.clone(), Arc::clone(it))).collect())
+                .map_err(|function| format!("Function {function} already exists"))?,
+        };
+        if count < self.libraries.len() + added.len() {
+            self.functions.retain(|_, (library, _)| !added.contains_key(library));
+        }
+        self.functions.extend(functions);
+        self.libraries.extend(added);
         Ok(())
     }
 

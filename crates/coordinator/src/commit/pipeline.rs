@@ -279,7 +279,7 @@ impl Pipeline {
         ticket: ReplyTicket,
         is_optimistic: bool,
         commands: Vec<Queued>,
-        parts: &[(GroupId, &Invocation<'_>)],
+        parts: &[(GroupId, Invocation<'_>)],
     ) {
         for command in &commands {
             if let Queued::Publish(_, message) = command {

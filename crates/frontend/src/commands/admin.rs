@@ -1,6 +1,7 @@
 //! Redis's administration commands: SAVE, SHUTDOWN, REPLICAOF, ROLE, MODULE and related ones.
 
 use super::{CommandResult, is, syntax};
+use crate::diagnostics::inspector::Extent;
 use crate::frontend::Frontend;
 use base::{NodeId, ReplicaId};
 use bytes::Bytes;
@@ -50,7 +51,7 @@ impl Frontend<'_> {
                 Ok(())
             }
             ("role", _) => {
-                let status = self.inspector().status_for(connection);
+                let status = self.inspector().status_for(connection, Extent::All);
                 self.reply(connection).with(|reply| status::sentinel::role(&status, reply));
                 Ok(())
             }

@@ -1,6 +1,6 @@
 //! INFO, for clients and for scripts.
 
-use crate::diagnostics::inspector::Inspector;
+use crate::diagnostics::inspector::{Extent, Inspector};
 use crate::diagnostics::key_counts::{ShardKeys, own_key_counts};
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
@@ -46,7 +46,8 @@ impl Frontend<'_> {
                 return;
             }
         }
-        let status = self.inspector().status_for(connection);
+        let extent = if port == Port::Client { Extent::Info(sections) } else { Extent::All };
+        let status = self.inspector().status_for(connection, extent);
         let text = match port {
             Port::Client => self.inspector().info_text(status, sections, counts.as_deref()),
             Port::Sentinel => {

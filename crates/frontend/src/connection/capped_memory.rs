@@ -18,6 +18,11 @@ use env::Env;
 use env::api::{ClientId, Level};
 use env::request::{ConnectionId, ReplyTicket};
 
+/// Up to this many clients, every INFO adds up their memory. With more clients, INFO reuses a sum that is
+/// younger than `SAMPLE_AGE_MAX`.
+const COUNTED_CLIENTS_MAX: usize = 128;
+const SAMPLE_AGE_MAX: base::Duration = base::Duration::from_millis(100);
+
 /// Large replies can fill the memory between two ticks, so the limits are enforced after this much traffic.
 const UNCHECKED_BYTES_MAX: u64 = 4 << 20;
 
@@ -45,6 +50,8 @@ pub(super) struct ClientMemory {
     checked_bytes: u64,
     /// The free room at the last measurement of the resident memory, and the clients' memory at that time.
     measured: Option<(i64, u64)>,
+    /// When INFO has last added up the clients' request and output bytes, and those sums.
+    sample: std::cell::Cell<Option<(base::Time, (u64, u64))>>,
     /// The soft limit and the promised memory at the last check.
     soft_bytes: u64,
     promised_bytes: u64,
@@ -105,6 +112,16 @@ impl Connections {
             let own_requests = client.input.len() + client.transaction.bytes() + client.reroute.bytes();
             (requests + own_requests as u64, output + own_output as u64)
         })
+    }
+
+    /// Like `request_and_output_bytes`, for INFO. With many clients, the result may be `SAMPLE_AGE_MAX` old,
+    /// so that the cost of a frequent INFO doesn't grow with the number of clients.
+    pub(crate) fn recent_request_and_output_bytes(&self) -> (u64, u64) {
+        let is_usable = |at| self.len() > COUNTED_CLIENTS_MAX && self.now.since(at) < SAMPLE_AGE_MAX;
+        let sample = self.memory.sample.get().filter(|(at, _)| is_usable(*at));
+        let sample = sample.unwrap_or_else(|| (self.now, self.request_and_output_bytes()));
+        self.memory.sample.set(Some(sample));
+        sample.1
     }
 
     /// The memory of all clients. A message that several of them share counts once.

@@ -125,6 +125,8 @@ pub(crate) struct Client {
     pub(super) argv_bytes: usize,
     /// The command being dispatched.
     pub(super) current: &'static Spec,
+    /// The number of writes and scripts since the client's last other command. Affects only prefetching.
+    pub(super) writes_in_a_row: u8,
     /// The reply state of `current`.
     pub(super) reply_state: ReplyState,
     /// The client has subscriptions, so the pub/sub output limits apply.
@@ -244,6 +246,7 @@ impl Client {
             replconf: ReplConf::default(),
             argv_bytes: 0,
             current: &command::table::COMMANDS[0],
+            writes_in_a_row: 0,
             reply_state: ReplyState::Unanswered,
             subscribed: false,
             is_replica: false,

@@ -3,13 +3,14 @@
 //!
 //! SCAN visits the shards in slot order, because its cursor is a position in that order. Each page is an
 //! ordinary read of one group, with the usual leader lookup and retries. The other commands read or change
-//! all shards atomically, through the coordinator.
+//! all shards atomically, through the coordinator. DBSIZE needs no scatter if this node leads all shards.
 
 use crate::catalog_change::{CatalogChanger, CatalogChanges, not_empty_error};
 use crate::connection::Connections;
 use crate::connection::reply::{CommandResult, Reply};
-use crate::databases::own_invocation;
+use crate::databases::{invocation_in, own_invocation};
 use crate::diagnostics::slowlog::SlowLog;
+use crate::dispatch::read::ShardReader;
 use crate::flushes::{Flusher, Flushes};
 use crate::indexes::may_have_indexes;
 use crate::operation_ids::OperationIds;
@@ -139,9 +140,30 @@ impl Scatterer<'_> {
             self.connections.reply_error(connection, error);
             return;
         }
+        if spec.id == id::DBSIZE && self.count_at_once(connection, spec, args, shards.as_deref()) {
+            return;
+        }
         if let Some(scatter) = self.begin_scatter(connection, spec, args, Stage::All) {
             self.plan_scatter(scatter, shards);
         }
+    }
+
+    /// Answers a DBSIZE without a scatter if this node leads `shards`, or else all groups of the database.
+    /// Returns whether it did.
+    fn count_at_once(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        shards: Option<&[GroupId]>,
+    ) -> bool {
+        let Self { connections, env, raft, .. } = self;
+        let Some(client) = connections.at(connection) else { return false };
+        let Ok(command) = invocation_in(env, raft, client.database(), client.protocol(), spec, args) else {
+            return false;
+        };
+        let groups = shards.map_or_else(|| raft.view().groups_of(command.database), Vec::from);
+        ShardReader { connections, env, raft }.count_at_local_leaders(connection, &command, &groups)
     }
 
     /// The shards that this node leads, if the command is limited to them. Under `cluster-emulation yes`,

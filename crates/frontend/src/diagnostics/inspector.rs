@@ -20,6 +20,7 @@ use multiraft::MultiRaft;
 use multiraft::replica::Replica;
 use status::Status;
 use status::backup::{BackupStatus, StoppedBackupStatus};
+use status::info::is_requested;
 use status::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, ReplicaStatus};
 
 pub(crate) mod readiness;
@@ -32,6 +33,25 @@ pub(crate) struct StatsBaseline {
     freed: u64,
     /// Operations that changed data (reset by SAVE and BGSAVE).
     changes: u64,
+}
+
+/// The part of the status that a caller needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent<'a> {
+    /// The whole status.
+    All,
+    /// The fields that INFO shows for these arguments.
+    Info(&'a [&'a [u8]]),
+}
+
+impl Extent<'_> {
+    /// Whether the fields of any of these INFO sections are needed.
+    fn has_any(self, sections: &[&str]) -> bool {
+        match self {
+            Self::All => true,
+            Self::Info(arguments) => sections.iter().any(|name| is_requested(arguments, name)),
+        }
+    }
 }
 
 /// A read-only view of all layers, which builds the node's `Status`.
@@ -58,8 +78,13 @@ impl<'a> Inspector<'a> {
         Self { state, connections, env, raft, coordinator, available }
     }
 
-    /// Collects the status that INFO, `sihai status`, metrics and probes render.
+    /// Collects the status that `sihai status`, metrics and probes render.
     pub fn status(&self, now: Time) -> Status {
+        self.collect(now, Extent::All)
+    }
+
+    /// Collects a part of the status. The other fields keep their defaults.
+    pub(crate) fn collect(&self, now: Time, extent: Extent<'_>) -> Status {
         let now = self.env.now().max(now);
         let mut status = Status {
             me: self.env.me(),
@@ -70,14 +95,14 @@ impl<'a> Inspector<'a> {
             draining: self.raft.service().is_draining(),
             removed: self.raft.view().removed,
             emulation: self.raft.view().failover.emulation,
-            counters: self.counters(),
+            counters: self.counters(extent),
             link_delay_ms: self.env.link_delay().as_millis() as u64,
             dropped_peers: self.env.dropped_peers().iter().copied().collect(),
             replication: self.state.sync.stream().status(self.connections, self.env.now()),
             memory: *self.raft.memory().limits(),
             value_cache: self.raft.replicas().value_stats(self.env),
             memory_limit_bytes: self.raft.memory().memory_limit(self.env),
-            memory_shares: self.memory_shares().unwrap_or_default(),
+            memory_shares: self.memory_shares(extent).unwrap_or_default(),
             scripts: self.coordinator.script_stats(self.raft),
             system: self.env.system_stats().clone(),
             log_bytes: self.raft.disk().log_bytes,
@@ -97,16 +122,26 @@ impl<'a> Inspector<'a> {
         status.epoch = meta.epoch();
         status.shards = self.raft.view().shards.len() as u32;
         status.replicas_wanted = meta.replicas_wanted();
-        status.groups = meta.placement().keys().map(|group| self.group_status(meta, *group)).collect();
-        for (range, shard) in meta.slots().ranges() {
-            if let Ok(at) = status.groups.binary_search_by_key(&shard, |it| it.group) {
-                status.groups[at].slots.push((range.first.number(), range.last.number()));
-            }
+        if extent.has_any(&["keyspace", "keysizes", "sihai"]) {
+            status.databases = self.database_statuses(meta, false);
         }
-        (status.auto_balance, status.is_balancing) =
-            (balance::from_catalog(meta).moves, self.raft.is_balancing());
-        status.nodes = self.node_statuses(meta, &status.groups, now);
-        status.databases = self.database_statuses(meta, false);
+        if extent.has_any(&["server", "memory", "persistence", "replication", "sihai"]) {
+            status.groups = meta.placement().keys().map(|group| self.group_status(meta, *group)).collect();
+            status.nodes = self.node_statuses(meta, &status.groups, now);
+            status.primary = self.raft.service().primary(self.env);
+        }
+        if extent.has_any(&["sihai"]) {
+            self.add_health(meta, now, &mut status);
+        }
+        if extent == Extent::All {
+            self.add_placement(meta, &mut status);
+            status.is_empty = self.is_empty(meta, &status);
+        }
+        status
+    }
+
+    /// Adds the warnings and the readiness to a status that has its nodes.
+    fn add_health(&self, meta: &Catalog, now: Time, status: &mut Status) {
         status.available = self.available.available_status(self.env, self.raft, now);
         status.cluster_version = meta.version();
         status.cluster_version_hold = upgrade::is_held(meta);
@@ -130,6 +165,23 @@ impl<'a> Inspector<'a> {
         status.warnings.extend(self.raft.memory_view().zone_shortage(self.env).map(|figures| {
             format!("the new --zone of node {} takes effect only once the replicas fit: {figures}", status.me)
         }));
+        (status.not_ready, status.changes) = self.assess_readiness(meta);
+        status.ready = status.not_ready.is_empty();
+    }
+
+    /// Adds the slots, the balancer's plans and the notes to a status that has its groups and nodes.
+    fn add_placement(&self, meta: &Catalog, status: &mut Status) {
+        for (range, shard) in meta.slots().ranges() {
+            if let Ok(at) = status.groups.binary_search_by_key(&shard, |it| it.group) {
+                status.groups[at].slots.push((range.first.number(), range.last.number()));
+            }
+        }
+        (status.auto_balance, status.is_balancing) =
+            (balance::from_catalog(meta).moves, self.raft.is_balancing());
+        let forecast = self.raft.memory_view().forecast(self.env, meta);
+        for node in &mut status.nodes {
+            node.planned_bytes = node.memory.and(forecast.planned_bytes(node.id));
+        }
         status.notes = self.placement_notes(meta);
         status.notes.extend(self.hold_note(meta));
         status.notes.extend(self.raft.balancer_obstacle().map(String::from));
@@ -139,11 +191,6 @@ impl<'a> Inspector<'a> {
                 status.me
             )
         }));
-        status.primary = self.raft.service().primary(self.env);
-        (status.not_ready, status.changes) = self.assess_readiness(meta);
-        status.ready = status.not_ready.is_empty();
-        status.is_empty = self.is_empty(meta, &status);
-        status
     }
 
     /// A warning that names the databases of a SWAPDB that is stuck without the meta group's majority.
@@ -172,8 +219,9 @@ impl<'a> Inspector<'a> {
         meta.restore_note().is_some() || self.raft.view().databases.iter().flatten().copied().any(has_record)
     }
 
-    fn counters(&self) -> Counters {
+    fn counters(&self, extent: Extent<'_>) -> Counters {
         let stats = self.connections.stats();
+        let called = if extent.has_any(&["commandstats", "latencystats"]) { stats.all() } else { Vec::new() };
         let (lazily_pending, lazily_freed) = self.lazy_free_counts();
         Counters {
             lazy_free_pending: lazily_pending,
@@ -186,15 +234,14 @@ impl<'a> Inspector<'a> {
             per_second: self.state.rates.per_second(),
             peak_bytes: self.state.rates.peak_bytes(),
             tracking_totals: self.state.tracking.totals().map(|total| total as u64),
-            commands_by_name: stats
-                .all()
+            commands_by_name: called
                 .into_iter()
                 .map(|(spec, calls)| {
                     let counts = [calls.calls(), calls.took_us(), calls.rejected, calls.failed];
                     (spec.name, counts, [500, 990, 999].map(|permille| calls.permille_us(permille)))
                 })
                 .collect(),
-            command_latency: stats.latency(),
+            command_latency: if extent == Extent::All { stats.latency() } else { Default::default() },
             errors: self.connections.errors().clone(),
             access_denied: self.state.acl_log.counts(),
             transactions: self.transaction_counts(),
@@ -295,7 +342,6 @@ impl<'a> Inspector<'a> {
     }
 
     fn node_statuses(&self, meta: &Catalog, groups: &[GroupStatus], now: Time) -> Vec<NodeStatus> {
-        let forecast = self.raft.memory_view().forecast(self.env, meta);
         meta.active()
             .map(|(id, member)| {
                 let peer = self.env.peers().get(&id);
@@ -327,7 +373,7 @@ impl<'a> Inspector<'a> {
                     },
                     faults,
                     memory,
-                    planned_bytes: memory.and(forecast.planned_bytes(id)),
+                    planned_bytes: None,
                     is_at_maxmemory: self.raft.memory().refuses_writes(id),
                     full_databases: self.raft.memory().full_databases(id),
                     clock_ahead_ms: if me { Some(0) } else { peer.and_then(|peer| peer.clock_ahead_ms()) },
@@ -400,8 +446,8 @@ impl<'a> Inspector<'a> {
 
 impl Inspector<'_> {
     /// The node's status for one client, with `not_serving` set for the mode of the client's database.
-    pub(crate) fn status_for(&self, connection: ConnectionId) -> Status {
-        let mut status = self.status(self.env.now());
+    pub(crate) fn status_for(&self, connection: ConnectionId, extent: Extent<'_>) -> Status {
+        let mut status = self.collect(self.env.now(), extent);
         if self.connections.at(connection).is_some_and(|client| !client.needs_quorum(self.raft)) {
             status.not_serving = status.not_serving_available;
         }

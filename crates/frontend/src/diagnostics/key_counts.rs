@@ -4,7 +4,7 @@
 //! that the numbers cover the same keys as DBSIZE. Unlike DBSIZE, these commands take no locks and need no
 //! quorum.
 
-use super::inspector::Inspector;
+use super::inspector::{Extent, Inspector};
 use crate::args::owned_args;
 use crate::frontend::Frontend;
 use base::codec::{Decode, Encode};
@@ -54,7 +54,8 @@ impl Inspector<'_> {
         match spec.id {
             id::INFO => out.verbatim(
                 *b"txt",
-                self.info_text(self.status_for(connection), &args[1..], counts).as_bytes(),
+                self.info_text(self.status_for(connection, Extent::Info(&args[1..])), &args[1..], counts)
+                    .as_bytes(),
             ),
             id::DATABASE_INFO => {
                 self.describe_database(args[2], counts, &mut out).unwrap_or_else(|it| out.error(it))

@@ -53,7 +53,7 @@ impl ShardReader<'_> {
             self.env.counters_mut().follower_read_fallbacks += 1;
         }
         self.forward_waiting_reads(connection, group);
-        let mut query = Vec::new();
+        let mut query = Vec::with_capacity(multiraft::encoded_bytes_of(invocation));
         encode_invocation(&mut query, invocation);
         let ticket = self.connections.ticket(connection, Some(group));
         if yields {

@@ -1,4 +1,4 @@
-//! The fast path for MGET and EXISTS over shards that this node leads.
+//! The fast path for MGET, EXISTS and DBSIZE over shards that this node leads.
 //!
 //! All parts are read in one step of the engine, so nothing can be applied between them and no read lock is
 //! needed. The reply waits until every shard's leadership is confirmed.
@@ -10,10 +10,12 @@
 use super::read::ShardReader;
 use crate::connection::Client;
 use crate::connection::prefetch::prefetch_keys;
+use base::GroupId;
 use coordinator::split::{Split, merge};
 use env::Io;
 use env::request::ConnectionId;
 use env::trace::record::Kind;
+use resp::Writer;
 use shard::op::Invocation;
 use smallvec::SmallVec;
 
@@ -26,11 +28,7 @@ impl ShardReader<'_> {
         invocation: &Invocation<'_>,
         split: &Split<'_>,
     ) -> bool {
-        let can_hold = self.connections.at(connection).is_some_and(Client::can_hold_reply);
-        let replicas = self.raft.replicas();
-        let is_local =
-            |group| if can_hold { replicas.is_serving(group) } else { replicas.is_leased(self.env, group) };
-        if !split.groups().all(is_local) {
+        if !self.leads_all(connection, split.groups()) {
             return false;
         }
         let mut parts = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
@@ -63,5 +61,43 @@ impl ShardReader<'_> {
             merge(&split.merge, spec, protocol, &replies, 0, out)
         });
         true
+    }
+
+    /// Answers a DBSIZE at once if each of `groups` can count its keys now. Returns whether it did.
+    pub(crate) fn count_at_local_leaders(
+        &mut self,
+        connection: ConnectionId,
+        invocation: &Invocation<'_>,
+        groups: &[GroupId],
+    ) -> bool {
+        if !self.leads_all(connection, groups.iter().copied()) {
+            return false;
+        }
+        let (mut reads, mut total) = (SmallVec::<_, 16>::new(), 0);
+        for &group in groups {
+            let io = &mut Io::new(self.env, self.connections);
+            let Some(read) = self.raft.begin_local_read(io, group, invocation, &mut false) else {
+                return false;
+            };
+            let Some(count) = self.raft.count_local_keys(&read, invocation) else { return false };
+            total += count;
+            reads.push(read);
+        }
+        base::mark!("keys_counted_in_one_step");
+        self.env.counters_mut().transactions.reads += u64::from(groups.len() > 1);
+        groups.iter().for_each(|group| self.trace_read(connection, *group, Kind::Read, 0));
+        self.reply_to_local_read(connection, &invocation.args, &reads, |_, _, out| {
+            Writer::new(out, invocation.protocol).count(total)
+        });
+        true
+    }
+
+    /// Whether this node leads all `groups`, and the connection can wait for any confirmation that they need.
+    fn leads_all(&self, connection: ConnectionId, mut groups: impl Iterator<Item = GroupId>) -> bool {
+        let can_hold = self.connections.at(connection).is_some_and(Client::can_hold_reply);
+        let replicas = self.raft.replicas();
+        groups.all(
+            |group| if can_hold { replicas.is_serving(group) } else { replicas.is_leased(self.env, group) },
+        )
     }
 }

@@ -2,14 +2,16 @@
 //! either scripts or PUBLISH commands. It watches no keys, so the connection can go on while it is pending.
 
 use super::exec::exec_shortage;
-use super::plan::ExecPlan;
-use super::{KeptTransaction, QueuedCommands, ReplyPart};
-use crate::dispatch::route::route_command;
+use super::plan::exec_abort;
+use super::{KeptTransaction, QueuedCommands};
+use crate::databases::invocation_in;
+use crate::dispatch::route::{Route, route_command};
 use crate::frontend::Frontend;
 use crate::pubsub::message_of;
-use base::{DatabaseIndex, OrdMap};
+use base::DatabaseIndex;
 use command::Scope;
 use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC, Queued};
+use coordinator::split::Merge;
 use env::request::{ConnectionId, ReplyTicket};
 use resp::Protocol;
 use shard::op::args_of;
@@ -66,7 +68,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Plans a transaction and adds it to the open pipeline. The error is the client's reply.
+    /// Routes a transaction's commands, and adds the transaction to the open pipeline. The error is the client's reply.
     fn push_exec(
         &mut self,
         connection: ConnectionId,
@@ -75,28 +77,48 @@ impl Frontend<'_> {
         queued: &QueuedCommands,
     ) -> Result<ReplyTicket, String> {
         exec_shortage(self.connections, self.env, self.raft, self.coordinator, queued).map_or(Ok(()), Err)?;
-        let (denied, protocols) = (vec![None; queued.commands.len()], vec![protocol; queued.commands.len()]);
-        let routes = self.planner().route_transaction(index, queued, &denied)?;
-        let ExecPlan { shards, parts: layout, .. } =
-            self.planner().plan_transaction(queued, &denied, &routes, &[], index, &protocols)?;
-        let mut by_shard: OrdMap<_, _> =
-            shards.iter().map(|(group, part)| (*group, part.commands.iter())).collect();
-        let (local, mut commands, mut parts) = (self.raft.local_group_at(index), Vec::new(), Vec::new());
-        for (part, (spec, args)) in layout.into_iter().zip(&queued.commands) {
-            let ReplyPart::Shard(spec, _, groups, merge) = part else {
+        let mut on_keys = Vec::with_capacity(queued.commands.len());
+        for (spec, args) in queued.commands.iter().filter(|(spec, _)| !spec.is_publish()) {
+            let args = args_of(args);
+            let route = match spec.scope {
+                Scope::Script => Route::Optimistic,
+                _ => route_command(self.raft, index, spec, &args),
+            };
+            let invocation = invocation_in(self.env, self.raft, index, protocol, spec, &args);
+            on_keys.push((invocation.map_err(|error| exec_abort(&error))?, route));
+        }
+        let is_optimistic = on_keys.iter().any(|(command, route)| route.is_optimistic(command.spec));
+        let (mut commands, mut parts) =
+            (Vec::with_capacity(queued.commands.len()), Vec::with_capacity(on_keys.len()));
+        let mut on_keys = on_keys.iter();
+        for &(spec, ref args) in &queued.commands {
+            if spec.is_publish() {
                 commands.push(Queued::Publish(spec, message_of(spec, &args_of(args))));
                 continue;
-            };
-            self.state.history.record_key_accesses(self.raft, index, spec, &args_of(args));
-            commands.push(Queued::OnKeys(Merged { spec, protocol, parts: groups.len(), merge }));
-            for group in groups {
-                let part = by_shard.get_mut(&group).and_then(Iterator::next).expect("the plan has each part");
-                self.state.pipeline.expect_reply(self.env, self.raft.peeker().estimate_read(part));
-                parts.push((local.unwrap_or(group), part));
             }
+            let (command, route) = on_keys.next().expect("each other command is routed");
+            self.state.history.record_key_accesses(self.raft, index, spec, &command.args);
+            let (parts_before, mut merge) = (parts.len(), Merge::Same);
+            match route {
+                Route::One(group) if !is_optimistic => parts.push((*group, command.clone())),
+                Route::Split(split) if !is_optimistic => {
+                    parts.extend(split.parts(command));
+                    merge = split.merge.clone();
+                }
+                _ => parts.push((self.raft.local_group_at(index).unwrap_or(OPTIMISTIC), command.clone())),
+            }
+            commands.push(Queued::OnKeys(Merged {
+                spec,
+                protocol,
+                parts: parts.len() - parts_before,
+                merge,
+            }));
+        }
+        for (_, part) in &parts {
+            self.state.pipeline.expect_reply(self.env, self.raft.peeker().estimate_read(part));
         }
         let ticket = self.connections.ticket(connection, None);
-        self.state.pipeline.push_exec(ticket, shards.contains_key(&OPTIMISTIC), commands, &parts);
+        self.state.pipeline.push_exec(ticket, is_optimistic, commands, &parts);
         Ok(ticket)
     }
 }

@@ -1,6 +1,7 @@
 //! Answers a script's *questions*: calls that need this node's state or the cluster's subscribers. These are
 //! INFO, PUBSUB, and the number of receivers for a PUBLISH.
 
+use crate::diagnostics::inspector::Extent;
 use crate::frontend::Frontend;
 use crate::pubsub::introspection_request;
 use bytes::Bytes;
@@ -23,7 +24,7 @@ impl Frontend<'_> {
         }
         match command::resolve(&args) {
             Ok(spec) if spec.id == id::INFO => {
-                let status = self.inspector().status(self.env.now());
+                let status = self.inspector().collect(self.env.now(), Extent::Info(&args[1..]));
                 writer.verbatim(*b"txt", self.inspector().info_text(status, &args[1..], None).as_bytes());
             }
             Ok(spec) => match introspection_request(spec, &args[2..]) {

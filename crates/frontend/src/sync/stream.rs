@@ -72,9 +72,9 @@ impl ReplicationStream {
 
     /// The data of `INFO replication`.
     pub(crate) fn status(&self, connections: &Connections, now: Time) -> ReplicationStatus {
-        let followers = connections
-            .iter()
-            .filter_map(|client| Some(self.followers.get(&client.id())?.status(client.replconf.port, now)));
+        let followers = self.followers.iter().filter_map(|(client, follower)| {
+            Some(follower.status(connections.at(connections.find(*client)?)?.replconf.port, now))
+        });
         let stopped = self.stopped.iter().map(|(Address { host, port }, stopped)| StoppedFollower {
             host: host.clone(),
             port: *port,

@@ -60,6 +60,8 @@ pub(super) struct Batch {
     pub(super) reads: Vec<PlacedRead>,
     /// Participant barriers, which pass when the batch is applied.
     pub(super) barriers: Vec<u64>,
+    /// The number of elements that the batch pushes to each key that consumers wait for.
+    pub(super) pushes: OrdMap<DatabaseKey, u64>,
     memory: PendingMemory,
     /// The size of the values that the batch needs and that may be cold.
     cold_bytes: u64,
@@ -205,6 +207,11 @@ impl Proposals {
         self.fence = self.fence.max(shard::op::fenced_epoch(op).unwrap_or_default());
         self.open.needs_sync = true;
         self.open.waiters.push(waiter);
+    }
+
+    /// Counts elements that the open batch pushes to an awaited key.
+    pub(super) fn add_pushes(&mut self, key: DatabaseKey, count: u64) {
+        *self.open.pushes.entry(key).or_default() += count;
     }
 
     /// Records that the next operation is an expiry or a tick.

@@ -7,12 +7,12 @@ use super::entry_bounds::queries_revision;
 use super::grants::is_confirmed_by;
 use super::large_reads::lacks_memory;
 use super::long_operations::{answer_search, asks_pinned_fork, start_long_read};
-use super::wakeup::ATTEMPT_REPLY;
+use super::wakeup::{ATTEMPT_REPLY, probe_reply};
 use crate::shared::{Context, DeferredRead};
 use crate::values::reads::{Reader, start_if_cold};
 use base::{GroupId, NodeId, UnixMillis};
 use bytes::Bytes;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use env::api::LongWork;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::trace::record::Kind;
@@ -230,6 +230,7 @@ impl Replica {
     fn serve_read(&mut self, cx: &mut Context, mut read: Read) {
         let query_shows_time = || match decode_op(&mut &read.query[..]) {
             Ok(Op::Command(command)) => shows_time(command.spec),
+            Ok(Op::Wakeup { invocation, .. }) => !invocation.spec.is_write(),
             _ => true,
         };
         // An earlier read of the same client may be waiting for a new time bound, and must not be overtaken.
@@ -254,7 +255,7 @@ impl Replica {
 /// Whether a read's reply may depend on the time, even while nothing expires.
 pub(crate) fn shows_time(spec: &Spec) -> bool {
     let name = || spec.name.split('|').next();
-    spec.scope != Scope::Keys
+    spec.scope != Scope::Keys && spec.id != id::DBSIZE
         || matches!(name(), Some("ttl" | "pttl" | "httl" | "hpttl" | "object" | "xinfo" | "xpending"))
 }
 
@@ -335,9 +336,9 @@ fn run_query(
             }
             Outcome::Done(reply.into())
         }
-        // A probe that found no waiter when it arrived.
+        // A probe that had no waiter to queue behind when it arrived.
         Some(Op::Wakeup { invocation, .. }) if invocation.spec.is_write() => {
-            Outcome::Done(Bytes::from_static(ATTEMPT_REPLY))
+            Outcome::Done(Bytes::from_static(probe_reply(machine, cx, &invocation, time)))
         }
         Some(Op::Wakeup { invocation, .. }) => {
             let (mut reply, input) = (Vec::new(), cx.shared.read_input(cx.env, time));

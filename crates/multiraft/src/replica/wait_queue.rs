@@ -263,6 +263,18 @@ impl WaitQueue {
         available: impl Fn(&WaitCondition) -> u64,
         now: Time,
     ) -> Vec<WaitToken> {
+        self.wake_consumers_of(None, key, available, now)
+    }
+
+    /// Like `wake_consumers`. If a `session` is given, each queue is served only up to its first consumer that
+    /// belongs to another session or spans several shards.
+    pub(crate) fn wake_consumers_of(
+        &mut self,
+        session: Option<SessionId>,
+        key: &DatabaseKey,
+        available: impl Fn(&WaitCondition) -> u64,
+        now: Time,
+    ) -> Vec<WaitToken> {
         let waiters = self.keys.get(key.0, &key.1).filter(|_| !self.swap_pause.contains(key.0));
         let conditions = waiters.map(|waiters| waiters.awaited_conditions());
         let mut woken = Vec::new();
@@ -275,6 +287,9 @@ impl WaitQueue {
                 && (unclaimed > ORDERED_ELEMENTS_MAX || !queue.may_overtake(token.session))
             {
                 let waiter = self.waiters.get_mut(&token).expect("a queued consumer is registered");
+                if session.is_some_and(|session| session != token.session || waiter.demand.cross_shard) {
+                    break;
+                }
                 let mut awaited = waiter.request.keys.iter();
                 let claim = awaited.position(|(name, theirs)| name == key && *theirs == condition);
                 let claim = claim.expect("a consumer is queued only for its keys");

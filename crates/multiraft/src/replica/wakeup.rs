@@ -1,6 +1,6 @@
 //! The leader's side of blocking commands. The leader takes their registrations, and decides whether a new
 //! command must queue. After a batch is applied, the leader wakes the commands that wait for the changed
-//! keys.
+//! keys. A group's sole member wakes its own clients earlier, while the push's batch is still open.
 
 use super::Replica;
 use super::proposals::Proposals;
@@ -8,10 +8,12 @@ use super::wait_queue::WaitQueue;
 use crate::groups::{MultiRaft, Replicas};
 use crate::shared::{Context, Shared};
 use base::database::{Database, Kind};
-use base::{DatabaseId, GroupId, NodeId, OrdSet, SessionId};
+use base::{DatabaseId, GroupId, NodeId, OrdSet, SessionId, UnixMillis};
 use bytes::Bytes;
+use catalog::state::databases::is_available;
 use command::blocking::WaitCondition;
 use command::spec::Group;
+use command::{Flags, id};
 use env::Io;
 use env::wire::PeerMessage;
 use env::wire::wait::WaitMessage;
@@ -162,12 +164,36 @@ impl Wakeups<'_> {
         Some(if has_elements { QUEUED_REPLY } else { NIL_REPLY })
     }
 
-    /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must queue.
+    /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must wait. A probe
+    /// whose keys seem to be empty gets no reply here, because only a read can prove that.
     pub(super) fn answer_probe(&mut self, mut query: &[u8]) -> Option<&'static [u8]> {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
-        invocation.spec.is_write().then(|| {
-            self.is_serving.then(|| self.queueing_reply(&invocation)).flatten().unwrap_or(ATTEMPT_REPLY)
-        })
+        if !invocation.spec.is_write() {
+            return None;
+        }
+        if !self.is_serving {
+            return Some(ATTEMPT_REPLY);
+        }
+        let time = self.machine.time();
+        self.queueing_reply(&invocation)
+            .or_else(|| (!finds_nothing(self.machine, &invocation, time)).then_some(ATTEMPT_REPLY))
+    }
+
+    /// Wakes this node's first consumers of the keys that the open batch pushes to, and adds them to `woken`.
+    /// The elements of the pending pushes count as available.
+    fn wake_before_pushes(&mut self, cx: &mut Context, woken: &mut Vec<u64>) {
+        let Some(open) = self.proposals.batches().last().filter(|_| self.is_serving) else { return };
+        let (session, now) = (cx.env.session(), cx.env.now());
+        for key in open.pushes.keys() {
+            let Some(db) = view(self.machine, key.0) else { return };
+            let pushed: u64 = self.proposals.batches().filter_map(|batch| batch.pushes.get(key)).sum();
+            let elements = |condition: &WaitCondition| match condition {
+                WaitCondition::KeyExists => available(&db, &key.1, condition) + pushed,
+                _ => 0,
+            };
+            let tokens = self.wait_queue.wake_consumers_of(Some(session), key, elements, now);
+            woken.extend(tokens.iter().map(|token| token.id));
+        }
     }
 
     /// Completes the attempts in an applied batch, and wakes the waiters of the keys that the batch has
@@ -255,6 +281,27 @@ impl Replica {
         let is_serving = self.is_serving();
         let Self { wait_queue, machine, proposals, .. } = self;
         Wakeups { wait_queue, machine, proposals, is_serving }
+    }
+
+    /// Records the elements that `op`, which has just joined the open batch, pushes for blocked consumers.
+    /// Only a group's sole member does so. In a larger group, an early pop would leave its client with an
+    /// unknown outcome whenever the push reaches no majority.
+    pub(super) fn record_pushes(&mut self, cx: &mut Context, op: &Op<'_>) {
+        for Invocation { spec, database, args, .. } in op.commands() {
+            let count = match spec.id {
+                id::LPUSH | id::RPUSH => args.len() - 2,
+                // The options of ZADD and its existing members make any higher count a guess.
+                id::ZADD => 1,
+                _ => continue,
+            };
+            if self.wait_queue.has_waiters_on(*database, args[1])
+                && self.raft.progress().count() == 1
+                && !is_available(*database)
+            {
+                self.proposals.add_pushes((*database, Bytes::copy_from_slice(args[1])), count as u64);
+                cx.shared.pushing.insert(self.group);
+            }
+        }
     }
 
     /// Whether a key matters to a blocked command that is registered here.
@@ -355,10 +402,58 @@ impl Waits<'_> {
         }
     }
 
+    /// Whether a new blocking pop should begin with a probe, because the local replica has none of its keys.
+    /// An attempt is the better start if it can join an open batch, which may even push to those keys.
+    pub fn expects_nothing(&mut self, group: GroupId, pop: &Invocation<'_>) -> bool {
+        self.replicas.get_mut(group).is_some_and(|Replica { machine, proposals, .. }| {
+            !proposals.has_open_batch() && finds_nothing(machine, pop, machine.time())
+        })
+    }
+
+    /// Wakes this node's consumers for the pushes in the open batches, and returns the consumers' ids. If
+    /// their attempts are submitted before the batches are proposed, a push and its pop share one entry.
+    #[inline]
+    pub fn wake_before_pushes(&mut self, io: &mut Io) -> Vec<u64> {
+        let mut woken = Vec::new();
+        while let Some(group) = self.shared.pushing.pop_first() {
+            if let Some(replica) = self.replicas.get_mut(group) {
+                replica.wakeups().wake_before_pushes(&mut self.shared.context(io), &mut woken);
+            }
+        }
+        woken
+    }
+
     /// Takes the ids of the blocked commands that local leaders have woken.
     pub fn take_wakeups(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.shared.wakeups)
     }
+}
+
+/// The reply to a probe that is executed as a read at `time`. A pop that would find nothing needs no attempt,
+/// unless the attempt might be refused: the client must then get that error.
+pub(super) fn probe_reply(
+    machine: &mut StateMachine,
+    cx: &Context,
+    pop: &Invocation<'_>,
+    time: UnixMillis,
+) -> &'static [u8] {
+    let may_be_refused =
+        cx.env.disk().is_full() || pop.spec.flags.has(Flags::DENYOOM) && cx.shared.memory.is_limited();
+    if !may_be_refused && finds_nothing(machine, pop, time) { NIL_REPLY } else { ATTEMPT_REPLY }
+}
+
+/// Whether a blocking command with valid arguments is a pop from lists or sorted sets that don't exist. Such
+/// a pop changes nothing. XREADGROUP isn't such a pop, because it creates its consumer.
+fn finds_nothing(machine: &mut StateMachine, pop: &Invocation<'_>, time: UnixMillis) -> bool {
+    let Invocation { spec, database, ref args, .. } = *pop;
+    let is_pop = matches!(spec.group, Group::List | Group::SortedSet) && !is_available(database);
+    machine.keyspace_mut().filter(|_| is_pop).is_some_and(|keyspace| {
+        // A view would create the database.
+        keyspace.len(database) == 0 || {
+            let db = keyspace.database(database, time);
+            awaited_keys(spec, args).iter().all(|key| db.kind(key).is_none())
+        }
+    })
 }
 
 fn send_wakeup(cx: &mut Context, token: WaitToken) {

@@ -99,3 +99,20 @@ fn every_node_counts_the_keys_of_shards_that_it_lacks() {
     world.kill(leader);
     NODES.filter(|node| *node != leader).for_each(|node| assert_whole(&mut world, node));
 }
+
+#[test]
+fn dbsize_counts_the_live_keys_of_local_shards_in_one_step() {
+    let _one_step = base::marks::expect("keys_counted_in_one_step");
+    let mut world = World::with(node::Config { shards: 16, ..crate::common::config() });
+    let client = world.connect(1);
+    for nth in 0..40 {
+        let expiry = if nth < 10 { " PX 500" } else { "" };
+        assert_eq!(world.call(client, &format!("SET k{nth} v{expiry}")), "+OK\r\n");
+    }
+    let replies = crate::common::converse(&mut world, client, "DBSIZE; SET other v; DBSIZE; DBSIZE");
+    assert_eq!(replies, ":40 +OK :41 :41");
+    world.run_for(base::Duration::from_secs(30));
+    let before = world.status(1).counters.proposals;
+    assert_eq!(world.call(client, "DBSIZE"), ":31\r\n");
+    assert_eq!(world.status(1).counters.proposals, before);
+}

@@ -426,3 +426,28 @@ fn a_catalog_change_that_commits_late_is_answered_in_time_by_a_stalled_node() {
         assert_eq!(world.take(client), reply);
     }
 }
+
+/// INFO collects only the fields of the requested sections.
+#[test]
+fn each_info_section_is_the_same_alone_and_among_all_sections() {
+    let mut world =
+        World::cluster_with(3, node::Config { memory_cap_bytes: Some(1 << 30), ..crate::common::config() });
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SET k v"), "+OK\r\n");
+    let all = world.call(client, "INFO everything");
+    let sections = Vec::from_iter(all.split("# ").skip(1));
+    assert_eq!(sections.len(), 17);
+    // Each INFO changes some counters, so only the names are compared.
+    let names = |text: &str| {
+        let fields = text.lines().filter_map(|line| line.split_once(':')).map(|(name, _)| name.to_string());
+        Vec::from_iter(fields.filter(|name| !name.ends_with("_info")))
+    };
+    for section in sections {
+        let title = section.lines().next().expect("a section has a title");
+        let alone = world.call(client, &format!("INFO {title}"));
+        assert_eq!(names(&alone), names(section), "{title}");
+        if matches!(title, "Memory" | "Replication" | "Keyspace" | "Keysizes" | "Sihai") {
+            assert!(alone.contains(section.trim_end()), "{alone} and {section}");
+        }
+    }
+}

@@ -55,7 +55,7 @@ fn pipeline(requests: &[Sent]) -> Pipeline {
                         merge: Merge::Same,
                     })
                 };
-                let parts = [(GroupId(one), &set), (GroupId(other), &set)];
+                let parts = [one, other].map(|group| (GroupId(group), set.clone()));
                 pipeline.push_exec(ticket, false, parts.iter().map(queued).collect(), &parts);
             }
         }

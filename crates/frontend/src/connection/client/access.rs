@@ -89,6 +89,8 @@ impl Client {
 
     pub(crate) fn set_current(&mut self, spec: &'static Spec, now: Time) {
         (self.current, self.last_command, self.last_command_at) = (spec, spec.name, now);
+        let is_prefetched_later = spec.is_write() || spec.scope == command::Scope::Script;
+        self.writes_in_a_row = if is_prefetched_later { self.writes_in_a_row.saturating_add(1) } else { 0 };
     }
 
     pub(crate) fn set_reply_state(&mut self, state: ReplyState) {

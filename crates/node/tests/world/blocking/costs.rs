@@ -239,3 +239,54 @@ fn registrations_that_a_leader_has_lost_are_repeated() {
     assert_eq!(world.call(producer, "RPUSH l x"), ":1\r\n");
     assert_eq!((receive_soon(&mut world, first), world.take(second)), (POPPED.into(), String::new()));
 }
+
+#[test]
+fn first_worker_on_an_empty_key_logs_nothing() {
+    for nodes in [1, 3] {
+        let mut world = settled(nodes);
+        let producer = world.connect(1);
+        for (pop, push) in [("BRPOP a 0", "LPUSH a job"), ("BZPOPMIN b 0", "ZADD b 1 job")] {
+            for node in 1..=nodes {
+                let before = proposals(&world);
+                let worker = block_workers(&mut world, 1, &[node], pop)[0];
+                assert_eq!((proposals(&world), world.status(node).counters.blocked_clients), (before, 1));
+                assert_eq!(world.call(producer, push), ":1\r\n");
+                assert!(receive_soon(&mut world, worker).contains("job"), "{pop} on node {node}");
+                world.run_for(Duration::from_millis(100));
+            }
+        }
+    }
+}
+
+#[test]
+fn on_a_single_node_pushes_and_their_pops_share_one_entry() {
+    let mut world = settled(1);
+    let (producer, workers) = (world.connect(1), block_workers(&mut world, 4, &[1], "BLPOP l 0"));
+    let before = proposals(&world);
+    assert_eq!(world.call(producer, "RPUSH l job0 job1"), ":2\r\n");
+    let jobs = Vec::from_iter(workers.iter().map(|worker| take_jobs(&mut world, *worker).concat()));
+    assert_eq!(jobs, ["job0", "job1", "", ""]);
+    assert_eq!(proposals(&world), before + 1);
+    // The third worker's pop finds nothing, and the worker keeps its place.
+    world.send(producer, b"MULTI\r\nRPUSH l gone\r\nDEL l\r\nEXEC\r\n");
+    world.run_for(Duration::from_millis(10));
+    world.take(producer);
+    assert_eq!(world.call(producer, "RPUSH l job2"), ":1\r\n");
+    assert_eq!([2, 3].map(|nth| take_jobs(&mut world, workers[nth]).concat()), ["job2", ""]);
+}
+
+#[test]
+fn deposed_leader_does_not_let_a_pop_time_out_on_its_stale_state() {
+    let mut world = settled(3);
+    let key = world.key_led_by(1);
+    let (worker, producer) = (world.connect(1), world.connect(2));
+    world.isolate(1);
+    world.member(1).paused = true;
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.call(producer, &format!("RPUSH {key} job")), ":1\r\n");
+    world.send(worker, format!("BLPOP {key} 0.01\r\n").as_bytes());
+    world.member(1).paused = false;
+    world.run_for(Duration::from_secs(20));
+    let reply = world.take(worker);
+    assert!(reply.starts_with('-'), "{reply:?}");
+}

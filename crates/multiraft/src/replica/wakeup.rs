@@ -403,10 +403,12 @@ impl Waits<'_> {
     }
 
     /// Whether a new blocking pop should begin with a probe, because the local replica has none of its keys.
-    /// An attempt is the better start if it can join an open batch, which may even push to those keys.
+    /// An attempt is the better start if it can join an open batch, or if a follower has yet to apply entries
+    /// that may push to those keys.
     pub fn expects_nothing(&mut self, group: GroupId, pop: &Invocation<'_>) -> bool {
-        self.replicas.get_mut(group).is_some_and(|Replica { machine, proposals, .. }| {
-            !proposals.has_open_batch() && finds_nothing(machine, pop, machine.time())
+        self.replicas.get_mut(group).is_some_and(|Replica { raft, machine, proposals, .. }| {
+            let is_current = raft.is_leader() || raft.last_index() == machine.applied();
+            is_current && !proposals.has_open_batch() && finds_nothing(machine, pop, machine.time())
         })
     }
 

@@ -68,7 +68,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Routes a transaction's commands, and adds the transaction to the open pipeline. The error is the client's reply.
+    /// Routes the queued commands, and adds their EXEC to the open pipeline. The error is the client's reply.
     fn push_exec(
         &mut self,
         connection: ConnectionId,

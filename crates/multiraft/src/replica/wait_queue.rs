@@ -266,8 +266,8 @@ impl WaitQueue {
         self.wake_consumers_of(None, key, available, now)
     }
 
-    /// Like `wake_consumers`. If a `session` is given, each queue is served only up to its first consumer that
-    /// belongs to another session or spans several shards.
+    /// Like `wake_consumers`. If a `session` is given, each queue is served only up to its first consumer
+    /// that belongs to another session or spans several shards.
     pub(crate) fn wake_consumers_of(
         &mut self,
         session: Option<SessionId>,

@@ -2,6 +2,7 @@
 //! allocation. So cloning is cheap, which the nodes of the persistent tree rely on, and most elements need no
 //! allocation.
 
+use crate::compaction::MovedRange;
 use std::sync::Arc;
 
 /// The longest string that is stored inline. A longer buffer would make `Blob` larger than its `Shared`
@@ -45,6 +46,13 @@ impl Blob {
     /// The bytes in a shared allocation. Only an inline blob is copied.
     pub(crate) fn to_shared(&self) -> Arc<[u8]> {
         if let Blob::Shared(bytes) = self { Arc::clone(bytes) } else { self.bytes().into() }
+    }
+
+    /// Moves the blob's allocation if it is within the range, for [compaction](crate::compaction).
+    pub(crate) fn relocate(&mut self, range: MovedRange) {
+        if let Blob::Shared(bytes) = self {
+            range.move_bytes(bytes);
+        }
     }
 
     /// The blob's heap memory. The result depends only on the bytes, so that replicas agree.

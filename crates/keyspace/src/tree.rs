@@ -4,15 +4,28 @@
 //! below each child. Cloning takes constant time: clones share their nodes, and a write copies the shared
 //! nodes on its path. So a snapshot pays only for the parts of a collection that change.
 //!
+//! `BTree` is generic over its leaves. A `Tree` stores each element in a slot of a fixed size, and a
+//! `PackedTree` stores byte strings back to back.
+//!
 //! The shape of a tree depends on its history and differs between replicas. Nothing that replicas compare may
 //! depend on it.
 
 use crate::compaction::MovedRange;
+use leaf::{Fill, Leaf};
 use node::Child;
 use std::fmt::Debug;
 
+/// The interface of a leaf, and the leaf with slots of a fixed size.
+pub mod leaf;
 /// Nodes, with splitting and merging.
 mod node;
+/// The leaf that stores byte strings back to back.
+mod packed_leaf;
+/// The operations of a tree with packed leaves.
+mod packed_tree;
+
+pub(crate) use packed_leaf::{Entry, Head, INLINE_BYTES_MAX, PackedLeaf};
+pub(crate) use packed_tree::{PackedTree, TreeBuilder};
 
 #[cfg(test)]
 pub(crate) use node::visited;
@@ -42,13 +55,16 @@ pub const fn slot_bytes<T>() -> u64 {
     size + size / 4 + 2
 }
 
-/// An ordered sequence of elements.
+/// An ordered sequence of elements, in leaves of the type `L`.
 #[derive(Clone, Debug)]
-pub struct Tree<T: Element> {
-    root: Option<Child<T>>,
+pub struct BTree<L: Leaf> {
+    root: Option<Child<L>>,
 }
 
-impl<T: Element> Default for Tree<T> {
+/// An ordered sequence of elements that have a fixed size.
+pub type Tree<T> = BTree<Vec<T>>;
+
+impl<L: Leaf> Default for BTree<L> {
     fn default() -> Self {
         Self { root: None }
     }
@@ -57,9 +73,65 @@ impl<T: Element> Default for Tree<T> {
 impl<T: Element> Tree<T> {
     /// A tree of these elements in their order, built in linear time.
     pub fn from_ordered(elements: impl ExactSizeIterator<Item = T>) -> Self {
-        Self { root: Child::root_of(elements) }
+        Self { root: Child::root_of(node::group(elements, leaf::slots_max::<T>(), Child::leaf)) }
     }
 
+    /// Moves the nodes and elements within the range to new allocations.
+    pub fn relocate(&mut self, range: MovedRange) {
+        self.relocate_leaves(range, |elements, mut range| {
+            for element in elements {
+                range.next_part(element.bytes()).into_iter().for_each(|part| element.relocate(part));
+            }
+        });
+    }
+
+    /// Inserts an element at `rank`, which may equal the length.
+    ///
+    /// # Panics
+    /// If `rank` is greater than the length.
+    pub fn insert(&mut self, rank: usize, element: T) {
+        self.insert_with(rank, |elements, index, bytes| {
+            *bytes += element.bytes();
+            leaf::insert(elements, index, element);
+        });
+    }
+
+    /// Appends an element.
+    pub fn push(&mut self, element: T) {
+        self.insert(self.len(), element);
+    }
+
+    /// Removes the element at `rank`.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn remove(&mut self, rank: usize) -> T {
+        self.edit(rank, |elements, index, bytes| {
+            let removed = elements.remove(index);
+            *bytes -= removed.bytes();
+            if elements.len() * 2 < elements.capacity() {
+                elements.shrink_to(elements.len() + elements.len() / 4);
+            }
+            removed
+        })
+    }
+
+    /// Changes the element at `rank` in place. Its order must not change.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn update<R>(&mut self, rank: usize, change: impl FnOnce(&mut T) -> R) -> R {
+        self.edit(rank, |elements, index, bytes| {
+            let element = &mut elements[index];
+            *bytes -= element.bytes();
+            let result = change(element);
+            *bytes += element.bytes();
+            result
+        })
+    }
+}
+
+impl<L: Leaf> BTree<L> {
     /// The number of elements.
     #[inline]
     pub fn len(&self) -> usize {
@@ -79,141 +151,107 @@ impl<T: Element> Tree<T> {
     }
 
     /// The element at `rank`.
-    pub fn get(&self, rank: usize) -> Option<&T> {
-        self.slice_from(rank).first()
+    pub fn get(&self, rank: usize) -> Option<L::Item<'_>> {
+        self.leaf_of(rank).map(|(leaf, index)| leaf.get(index))
     }
 
-    /// Moves the nodes and elements within the range to new allocations.
-    pub fn relocate(&mut self, range: MovedRange) {
-        self.relocate_with(range, T::relocate);
-    }
-
-    /// Like `relocate`, but `move_element` moves each element, and must keep the element's key and size.
-    pub(crate) fn relocate_with(
-        &mut self,
-        range: MovedRange,
-        mut move_element: impl FnMut(&mut T, MovedRange),
-    ) {
+    /// Moves the nodes within the range to new allocations. `move_elements` moves the allocations of a leaf's
+    /// elements, and must keep their keys and sizes.
+    fn relocate_leaves(&mut self, range: MovedRange, mut move_elements: impl FnMut(&mut L, MovedRange)) {
         if let Some(root) = &mut self.root {
-            root.relocate(range, &mut move_element);
+            root.relocate(range, &mut move_elements);
         }
     }
 
     /// The first element.
-    pub fn first(&self) -> Option<&T> {
+    pub fn first(&self) -> Option<L::Item<'_>> {
         self.get(0)
     }
 
     /// The last element.
-    pub fn last(&self) -> Option<&T> {
+    pub fn last(&self) -> Option<L::Item<'_>> {
         self.get(self.len().checked_sub(1)?)
     }
 
     /// The number of leading elements for which `is_before` is true. `is_before` must be true for all keys
     /// below `key`, false for all keys above, and monotone among the elements with that key.
-    pub fn search(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> usize {
+    pub fn search<'a>(&'a self, key: L::Key, is_before: impl Fn(L::Item<'a>) -> bool) -> usize {
         self.search_last(key, is_before).0
     }
 
     /// Like `search`, and also returns the last element for which `is_before` is true.
-    pub fn search_last(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> (usize, Option<&T>) {
+    pub fn search_last<'a>(
+        &'a self,
+        key: L::Key,
+        is_before: impl Fn(L::Item<'a>) -> bool,
+    ) -> (usize, Option<L::Item<'a>>) {
         self.root.as_ref().map_or((0, None), |root| root.search(key, &is_before))
     }
 
     /// Prefetches the search paths of the first few of these keys, so that their cache misses overlap.
-    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = T::Key>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = L::Key>) {
         if let Some(root) = &self.root {
             root.prefetch(keys);
         }
     }
 
-    /// The elements from `rank` to the end of its leaf; empty only at the end of the tree.
-    pub(crate) fn slice_from(&self, rank: usize) -> &[T] {
-        match &self.root {
-            Some(root) if rank < root.len() => {
-                let (leaf, index) = root.leaf_of(rank);
-                &leaf[index..]
-            }
-            _ => &[],
-        }
-    }
-
-    /// The elements from the start of a leaf up to and including `rank`; empty if that is out of range.
-    pub(crate) fn slice_to(&self, rank: usize) -> &[T] {
-        match &self.root {
-            Some(root) if rank < root.len() => {
-                let (leaf, index) = root.leaf_of(rank);
-                &leaf[..=index]
-            }
-            _ => &[],
-        }
+    /// The leaf that holds the element at `rank`, and the element's index in that leaf.
+    pub(crate) fn leaf_of(&self, rank: usize) -> Option<(&L, usize)> {
+        self.root.as_ref().filter(|root| rank < root.len()).map(|root| root.leaf_of(rank))
     }
 
     /// The elements from `rank` on, in order.
-    pub fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = &T> {
+    pub fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = L::Item<'_>> {
         std::iter::from_fn(move || {
-            let slice = self.slice_from(rank);
-            rank += slice.len();
-            (!slice.is_empty()).then_some(slice)
+            let (leaf, index) = self.leaf_of(rank)?;
+            rank += leaf.len() - index;
+            Some(leaf.items(index..leaf.len()))
         })
         .flatten()
     }
 
     /// The elements from `rank` back to the first.
-    pub(crate) fn iter_back_from(&self, rank: usize) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter_back_from(&self, rank: usize) -> impl Iterator<Item = L::Item<'_>> {
         let mut rank = Some(rank);
         std::iter::from_fn(move || {
             let at = rank?;
-            let slice = self.slice_to(at);
-            rank = (at + 1).checked_sub(slice.len()).and_then(|start| start.checked_sub(1));
-            (!slice.is_empty()).then(|| slice.iter().rev())
+            let (leaf, index) = self.leaf_of(at)?;
+            rank = at.checked_sub(index + 1);
+            Some(leaf.items(0..index + 1).rev())
         })
         .flatten()
     }
 
     /// All elements, in order.
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub fn iter(&self) -> impl Iterator<Item = L::Item<'_>> {
         self.iter_from(0)
     }
 
-    /// Inserts an element at `rank`, which may equal the length.
-    ///
-    /// # Panics
-    /// If `rank` is greater than the length.
-    pub fn insert(&mut self, rank: usize, element: T) {
+    /// Inserts an element at `rank`, which may equal the length. `insert` gets the arguments of `edit`.
+    fn insert_with(&mut self, rank: usize, insert: impl FnOnce(&mut L, usize, &mut u64)) {
         assert!(rank <= self.len(), "the insertion rank is within the tree");
-        let Some(root) = &mut self.root else {
-            self.root = Some(Child::leaf(vec![element]));
-            return;
-        };
-        if let Some(right) = root.insert(rank, element) {
-            self.grow(right);
+        if self.root.is_some() {
+            return self.edit(rank, insert);
         }
+        let mut leaf = L::default();
+        insert(&mut leaf, 0, &mut 0);
+        self.root = Some(Child::leaf(leaf));
     }
 
-    /// Appends an element.
-    pub fn push(&mut self, element: T) {
-        self.insert(self.len(), element);
-    }
-
-    /// Removes the element at `rank`.
-    ///
-    /// # Panics
-    /// If there is none.
-    pub fn remove(&mut self, rank: usize) -> T {
-        let root = self.root.as_mut().filter(|root| rank < root.len()).expect("an element is at its rank");
-        let removed = root.remove(rank);
-        self.shrink();
-        removed
-    }
-
-    /// Changes the element at `rank` in place. Its order must not change.
-    ///
-    /// # Panics
-    /// If there is none.
-    pub fn update<R>(&mut self, rank: usize, change: impl FnOnce(&mut T) -> R) -> R {
-        let root = self.root.as_mut().filter(|root| rank < root.len()).expect("an element is at its rank");
-        root.update(rank, change)
+    /// Inserts, changes or removes one element at `rank`, and rebalances the tree. `change` gets the leaf, the
+    /// index in that leaf, and the memory of the leaf's elements, which `change` must keep up to date.
+    fn edit<R>(&mut self, rank: usize, change: impl FnOnce(&mut L, usize, &mut u64) -> R) -> R {
+        let root = self.root.as_mut().expect("an element is at its rank");
+        let (result, fill) = root.edit(rank, change);
+        match fill {
+            Fill::Enough => {}
+            Fill::Under => self.shrink(),
+            Fill::Over => {
+                let right = root.split_overfull(Some(rank));
+                self.grow(right);
+            }
+        }
+        result
     }
 
     /// Removes and returns the elements from `rank` on.
@@ -288,7 +326,7 @@ impl<T: Element> Tree<T> {
         self.root.as_ref().is_some_and(Child::is_shared)
     }
 
-    fn grow(&mut self, right: Child<T>) {
+    fn grow(&mut self, right: Child<L>) {
         let left = self.root.take().expect("a tree that splits has a root");
         self.root = Some(Child::inner(vec![left, right]));
     }
@@ -307,11 +345,11 @@ impl<T: Element> Tree<T> {
     }
 
     /// Panics if the structure or a cached total is wrong, or if `is_ordered` fails for adjacent elements.
-    pub(crate) fn check(&self, is_ordered: impl Fn(&T, &T) -> bool) {
+    pub(crate) fn check<'a>(&'a self, is_ordered: impl Fn(L::Item<'a>, L::Item<'a>) -> bool) {
         if let Some(root) = &self.root {
             root.check(true);
         }
-        let mut before: Option<&T> = None;
+        let mut before = None;
         for element in self.iter() {
             base::invariant!(
                 "elements are in order",

@@ -1,19 +1,12 @@
 //! Tree nodes, with splitting and merging. Every node but the root is at least a quarter full.
 
-use super::{Element, Tree};
+use super::BTree;
+use super::leaf::{Fill, Leaf, count_before, insert};
 use crate::compaction::{MovedRange, move_node};
 use crate::prefetch::{PREFETCH_BATCH_MAX, prefetch_slice};
 use std::sync::Arc;
 
-/// A search loads a whole leaf and an insertion shifts half of it, so the capacity of a leaf is limited by
-/// bytes.
-const LEAF_BYTES_MAX: usize = 1536;
-/// The upper bound on a leaf's capacity, for small elements.
-pub(super) const LEAF_ELEMENTS_MAX: usize = 64;
-/// The lower bound on a leaf's capacity, for large elements.
-const LEAF_ELEMENTS_MIN: usize = 16;
 pub(super) const INNER_MAX: usize = 32;
-const INNER_MIN: usize = INNER_MAX / 4;
 
 #[cfg(test)]
 thread_local! {
@@ -33,37 +26,25 @@ fn visit() {
 }
 
 #[derive(Clone, Debug)]
-enum Node<T: Element> {
-    Leaf(Vec<T>),
-    Inner(Vec<Child<T>>),
+enum Node<L: Leaf> {
+    Leaf(L),
+    Inner(Vec<Child<L>>),
 }
 
 /// A pointer to a node, with cached totals.
 #[derive(Clone, Debug)]
-pub(super) struct Child<T: Element> {
+pub(super) struct Child<L: Leaf> {
     len: usize,
     bytes: u64,
     /// The key of the first element.
-    first: T::Key,
-    node: Arc<Node<T>>,
+    first: L::Key,
+    node: Arc<Node<L>>,
 }
 
-impl<T: Element> Child<T> {
-    const LEAF_MAX: usize = match LEAF_BYTES_MAX / size_of::<T>() {
-        ..LEAF_ELEMENTS_MIN => LEAF_ELEMENTS_MIN,
-        LEAF_ELEMENTS_MAX.. => LEAF_ELEMENTS_MAX,
-        fitting => fitting,
-    };
-    const LEAF_MIN: usize = Self::LEAF_MAX / 4;
-
-    /// A leaf of these elements, of which there is at least one.
-    pub(super) fn leaf(elements: Vec<T>) -> Self {
-        Self {
-            len: elements.len(),
-            bytes: elements.iter().map(T::bytes).sum(),
-            first: elements[0].key(),
-            node: Arc::new(Node::Leaf(elements)),
-        }
+impl<L: Leaf> Child<L> {
+    /// A pointer to a leaf, which has at least one element.
+    pub(super) fn leaf(leaf: L) -> Self {
+        Self { len: leaf.len(), bytes: leaf.bytes(), first: leaf.key(0), node: Arc::new(Node::Leaf(leaf)) }
     }
 
     /// A node over these children, of which there is at least one.
@@ -76,9 +57,10 @@ impl<T: Element> Child<T> {
         }
     }
 
-    /// The root of a tree of these elements, built level by level.
-    pub(super) fn root_of(elements: impl ExactSizeIterator<Item = T>) -> Option<Self> {
-        let mut level = group(elements, Self::LEAF_MAX, Self::leaf);
+    /// The root of a tree over these leaves, built level by level. Only the last leaf may be underfull.
+    pub(super) fn root_of(mut level: Vec<Self>) -> Option<Self> {
+        let last = level.len().checked_sub(1)?;
+        rebalance(&mut level, last);
         while level.len() > 1 {
             level = group(level.into_iter(), INNER_MAX, Self::inner);
         }
@@ -100,24 +82,20 @@ impl<T: Element> Child<T> {
         Arc::strong_count(&self.node) > 1
     }
 
-    /// See `Tree::relocate_with`.
+    /// See `BTree::relocate_leaves`.
     pub(super) fn relocate(
         &mut self,
         mut range: MovedRange,
-        move_element: &mut dyn FnMut(&mut T, MovedRange),
+        move_elements: &mut dyn FnMut(&mut L, MovedRange),
     ) {
         match move_node(&mut self.node) {
-            Some(Node::Leaf(elements)) => {
-                for element in elements {
-                    range.next_part(element.bytes()).into_iter().for_each(|part| move_element(element, part));
-                }
-            }
+            Some(Node::Leaf(leaf)) => move_elements(leaf, range),
             Some(Node::Inner(children)) => {
                 for child in children {
                     range
                         .next_part(child.bytes)
                         .into_iter()
-                        .for_each(|part| child.relocate(part, move_element));
+                        .for_each(|part| child.relocate(part, move_elements));
                 }
             }
             None => {}
@@ -141,34 +119,38 @@ impl<T: Element> Child<T> {
     }
 
     /// The leaf that holds the element at `rank`, which must exist, and its index there.
-    pub(super) fn leaf_of(&self, rank: usize) -> (&[T], usize) {
+    pub(super) fn leaf_of(&self, rank: usize) -> (&L, usize) {
         visit();
         match &*self.node {
-            Node::Leaf(elements) => (elements, rank),
+            Node::Leaf(leaf) => (leaf, rank),
             Node::Inner(children) => {
-                let (index, before) = find(children, rank);
+                let (index, before) = find(children, self.len, rank);
                 children[index].leaf_of(rank - before)
             }
         }
     }
 
-    fn first_element(&self) -> &T {
+    fn first_element(&self) -> L::Item<'_> {
         visit();
         match &*self.node {
-            Node::Leaf(elements) => &elements[0],
+            Node::Leaf(leaf) => leaf.get(0),
             Node::Inner(children) => children[0].first_element(),
         }
     }
 
     /// The number of leading elements for which `is_before` is true, and the last of these elements.
-    pub(super) fn search(&self, key: T::Key, is_before: &impl Fn(&T) -> bool) -> (usize, Option<&T>) {
+    pub(super) fn search<'a>(
+        &'a self,
+        key: L::Key,
+        is_before: &impl Fn(L::Item<'a>) -> bool,
+    ) -> (usize, Option<L::Item<'a>>) {
         visit();
         // Binary search misses the cache at every step unless the whole node is prefetched.
         match &*self.node {
-            Node::Leaf(elements) => {
-                prefetch_slice(elements);
-                let count = count_before(elements, T::key, key, is_before);
-                (count, elements[..count].last())
+            Node::Leaf(leaf) => {
+                leaf.prefetch();
+                let count = leaf.count_before(key, is_before);
+                (count, count.checked_sub(1).map(|last| leaf.get(last)))
             }
             Node::Inner(children) => {
                 prefetch_slice(children);
@@ -176,7 +158,7 @@ impl<T: Element> Child<T> {
                     children,
                     |child| child.first,
                     key,
-                    |child| is_before(child.first_element()),
+                    |index| is_before(children[index].first_element()),
                 );
                 let Some((last, others)) = children[..count].split_last() else { return (0, None) };
                 let (within, element) = last.search(key, is_before);
@@ -186,7 +168,7 @@ impl<T: Element> Child<T> {
     }
 
     /// Prefetches the search paths of the first `PREFETCH_BATCH_MAX` keys, one level at a time.
-    pub(super) fn prefetch(&self, keys: impl Iterator<Item = T::Key>) {
+    pub(super) fn prefetch(&self, keys: impl Iterator<Item = L::Key>) {
         let mut paths = [(self.first, self); PREFETCH_BATCH_MAX];
         let count = paths.iter_mut().zip(keys).map(|(path, key)| path.0 = key).count();
         let paths = &mut paths[..count];
@@ -198,52 +180,54 @@ impl<T: Element> Child<T> {
             }
             for (_, at) in paths.iter() {
                 match &*at.node {
-                    Node::Leaf(elements) => prefetch_slice(elements),
+                    Node::Leaf(leaf) => leaf.prefetch(),
                     Node::Inner(children) => prefetch_slice(children),
                 }
             }
         }
     }
 
-    /// Inserts an element. If the node overflows, returns its new right sibling.
-    pub(super) fn insert(&mut self, rank: usize, element: T) -> Option<Self> {
+    /// See `BTree::edit`. The node may be overfull or underfull afterwards, which its parent mends.
+    pub(super) fn edit<R>(
+        &mut self,
+        rank: usize,
+        change: impl FnOnce(&mut L, usize, &mut u64) -> R,
+    ) -> (R, Fill) {
         visit();
-        self.len += 1;
-        self.bytes += element.bytes();
-        if rank == 0 {
-            self.first = element.key();
-        }
         match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => {
-                insert(elements, rank, element);
-                if elements.len() <= Self::LEAF_MAX {
-                    return None;
+            Node::Leaf(leaf) => {
+                let result = change(leaf, rank, &mut self.bytes);
+                self.len = leaf.len();
+                if rank == 0 && self.len > 0 {
+                    self.first = leaf.key(0);
                 }
+                (result, leaf.fill())
             }
             Node::Inner(children) => {
-                // At a boundary between two children, either will do.
-                let (index, before) = match children.last() {
-                    Some(last) if rank + 1 == self.len => (children.len() - 1, rank - last.len),
-                    _ => find(children, rank),
-                };
-                let more = children[index].insert(rank - before, element)?;
-                insert(children, index + 1, more);
-                if children.len() <= INNER_MAX {
-                    return None;
+                let (index, before) = find(children, self.len, rank);
+                let child = &mut children[index];
+                let (other_len, other_bytes) = (self.len - child.len, self.bytes - child.bytes);
+                let (result, fill) = child.edit(rank - before, change);
+                (self.len, self.bytes) = (other_len + child.len, other_bytes + child.bytes);
+                match fill {
+                    Fill::Enough => {}
+                    Fill::Under => rebalance(children, index),
+                    Fill::Over => {
+                        let more = child.split_overfull(Some(rank - before));
+                        insert(children, index + 1, more);
+                    }
                 }
+                self.first = children[0].first;
+                (result, Fill::of(children.len(), INNER_MAX))
             }
         }
-        Some(self.split_half())
     }
 
-    /// Splits a node in half, and returns the right half.
-    fn split_half(&mut self) -> Self {
+    /// Splits an overfull node, and returns the right part. `changed` is the rank of the element that has
+    /// made the node overfull.
+    pub(super) fn split_overfull(&mut self, changed: Option<usize>) -> Self {
         let right = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => {
-                let right = elements.split_off(elements.len() / 2);
-                elements.shrink_to_fit();
-                Self::leaf(right)
-            }
+            Node::Leaf(leaf) => Self::leaf(leaf.split_at(leaf.split_index(changed))),
             Node::Inner(children) => {
                 let right = children.split_off(children.len() / 2);
                 children.shrink_to_fit();
@@ -255,72 +239,17 @@ impl<T: Element> Child<T> {
         right
     }
 
-    /// Removes the element at `rank`, which must exist.
-    pub(super) fn remove(&mut self, rank: usize) -> T {
-        visit();
-        let removed = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => {
-                let removed = elements.remove(rank);
-                if elements.len() * 2 < elements.capacity() {
-                    elements.shrink_to(elements.len() + elements.len() / 4);
-                }
-                if let (0, Some(first)) = (rank, elements.first()) {
-                    self.first = first.key();
-                }
-                removed
-            }
-            Node::Inner(children) => {
-                let (index, before) = find(children, rank);
-                let removed = children[index].remove(rank - before);
-                if children[index].is_underfull() {
-                    rebalance(children, index);
-                }
-                self.first = children[0].first;
-                removed
-            }
-        };
-        self.len -= 1;
-        self.bytes -= removed.bytes();
-        removed
-    }
-
-    /// Changes the element at `rank`, which must exist.
-    pub(super) fn update<R>(&mut self, rank: usize, change: impl FnOnce(&mut T) -> R) -> R {
-        visit();
-        match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => {
-                let element = &mut elements[rank];
-                let before = element.bytes();
-                let result = change(element);
-                self.bytes = self.bytes - before + element.bytes();
-                self.first = elements[0].key();
-                result
-            }
-            Node::Inner(children) => {
-                let (index, before) = find(children, rank);
-                let child = &mut children[index];
-                let bytes = child.bytes;
-                let result = child.update(rank - before, change);
-                self.bytes = self.bytes - bytes + child.bytes;
-                self.first = children[0].first;
-                result
-            }
-        }
-    }
-
     /// Splits into the elements before `rank` and the rest.
-    pub(super) fn split(self, rank: usize) -> (Tree<T>, Tree<T>) {
+    pub(super) fn split(self, rank: usize) -> (BTree<L>, BTree<L>) {
         visit();
         match Arc::unwrap_or_clone(self.node) {
-            Node::Leaf(mut elements) => {
-                let right = elements.split_off(rank);
-                elements.shrink_to_fit();
-                let tree =
-                    |elements: Vec<T>| Tree { root: (!elements.is_empty()).then(|| Child::leaf(elements)) };
-                (tree(elements), tree(right))
+            Node::Leaf(mut leaf) => {
+                let right = leaf.split_at(rank);
+                let tree = |leaf: L| BTree { root: (!leaf.is_empty()).then(|| Child::leaf(leaf)) };
+                (tree(leaf), tree(right))
             }
             Node::Inner(mut children) => {
-                let (index, before) = find(&children, rank);
+                let (index, before) = find(&children, self.len, rank);
                 let after = children.split_off(index + 1);
                 let middle = children.pop().expect("the child that was found");
                 let (left_middle, right_middle) = middle.split(rank - before);
@@ -347,7 +276,7 @@ impl<T: Element> Child<T> {
         let last = children.last_mut().expect("a node has children");
         let more = last.append(height - 1, right, right_height)?;
         children.push(more);
-        (children.len() > INNER_MAX).then(|| self.split_half())
+        (children.len() > INNER_MAX).then(|| self.split_overfull(None))
     }
 
     /// Prepends a node of at most the same height. Returns a new right sibling on overflow.
@@ -365,35 +294,29 @@ impl<T: Element> Child<T> {
         };
         let more = children[0].prepend(height - 1, left, left_height)?;
         children.insert(1, more);
-        (children.len() > INNER_MAX).then(|| self.split_half())
+        (children.len() > INNER_MAX).then(|| self.split_overfull(None))
     }
 
     /// Merges with a right sibling of the same height. If two nodes remain, both are full enough, and the
     /// right one is returned.
     fn merge(&mut self, right: Self) -> Option<Self> {
-        if !self.is_underfull() && !right.is_underfull() {
+        if self.fill() != Fill::Under && right.fill() != Fill::Under {
             return Some(right);
         }
         self.len += right.len;
         self.bytes += right.bytes;
-        let is_overfull = match (Arc::make_mut(&mut self.node), Arc::unwrap_or_clone(right.node)) {
-            (Node::Leaf(elements), Node::Leaf(more)) => {
-                elements.extend(more);
-                elements.len() > Self::LEAF_MAX
-            }
-            (Node::Inner(children), Node::Inner(more)) => {
-                children.extend(more);
-                children.len() > INNER_MAX
-            }
+        match (Arc::make_mut(&mut self.node), Arc::unwrap_or_clone(right.node)) {
+            (Node::Leaf(leaf), Node::Leaf(more)) => leaf.join(more),
+            (Node::Inner(children), Node::Inner(more)) => children.extend(more),
             _ => unreachable!("nodes of one height are of one kind"),
-        };
-        is_overfull.then(|| self.split_half())
+        }
+        (self.fill() == Fill::Over).then(|| self.split_overfull(None))
     }
 
-    fn is_underfull(&self) -> bool {
+    fn fill(&self) -> Fill {
         match &*self.node {
-            Node::Leaf(elements) => elements.len() < Self::LEAF_MIN,
-            Node::Inner(children) => children.len() < INNER_MIN,
+            Node::Leaf(leaf) => leaf.fill(),
+            Node::Inner(children) => Fill::of(children.len(), INNER_MAX),
         }
     }
 
@@ -407,7 +330,7 @@ impl<T: Element> Child<T> {
             None => {
                 let last = children.pop()?;
                 match Arc::into_inner(last.node) {
-                    Some(Node::Leaf(elements)) => elements.len(),
+                    Some(Node::Leaf(leaf)) => leaf.freed_count(),
                     _ => 1,
                 }
             }
@@ -416,21 +339,12 @@ impl<T: Element> Child<T> {
     }
 
     pub(super) fn check(&self, is_root: bool) {
+        base::invariant!("a node isn't too full", self.fill() != Fill::Over);
+        base::invariant!("a node is full enough", is_root || self.fill() != Fill::Under);
         let (len, bytes, first) = match &*self.node {
-            Node::Leaf(elements) => {
-                base::invariant!("a leaf isn't too full", elements.len() <= Self::LEAF_MAX);
-                base::invariant!(
-                    "a leaf is full enough",
-                    elements.len() >= if is_root { 1 } else { Self::LEAF_MIN }
-                );
-                (elements.len(), elements.iter().map(T::bytes).sum::<u64>(), elements[0].key())
-            }
+            Node::Leaf(leaf) => (leaf.len(), leaf.bytes(), leaf.key(0)),
             Node::Inner(children) => {
-                base::invariant!("a node isn't too full", children.len() <= INNER_MAX);
-                base::invariant!(
-                    "a node is full enough",
-                    children.len() >= if is_root { 2 } else { INNER_MIN }
-                );
+                base::invariant!("an inner node has several children", children.len() >= 2);
                 let height = children[0].height();
                 for child in children {
                     base::invariant!("all leaves are equally far from the root", child.height() == height);
@@ -447,7 +361,11 @@ impl<T: Element> Child<T> {
 }
 
 /// Distributes items evenly over the fewest nodes. If there are several nodes, each is at least half full.
-fn group<E, N>(mut items: impl ExactSizeIterator<Item = E>, max: usize, node: fn(Vec<E>) -> N) -> Vec<N> {
+pub(super) fn group<E, N>(
+    mut items: impl ExactSizeIterator<Item = E>,
+    max: usize,
+    node: fn(Vec<E>) -> N,
+) -> Vec<N> {
     let nodes = (1..=items.len().div_ceil(max)).rev().map(|nodes_left| {
         let count = items.len().div_ceil(nodes_left);
         let mut members = Vec::with_capacity(count);
@@ -457,28 +375,16 @@ fn group<E, N>(mut items: impl ExactSizeIterator<Item = E>, max: usize, node: fn
     nodes.collect()
 }
 
-/// The number of items with a smaller key, or with an equal key and `is_before`.
-#[inline]
-fn count_before<E, K: Ord>(
-    all: &[E],
-    key_of: impl Fn(&E) -> K,
-    key: K,
-    is_before: impl Fn(&E) -> bool,
-) -> usize {
-    // A binary search on keys alone is branch-free, and usually at most one item has the key.
-    let smaller = all.partition_point(|one| key_of(one) < key);
-    let is_tie_before = |one: &E| key_of(one) == key && is_before(one);
-    match &all[smaller..] {
-        [first, rest @ ..] if is_tie_before(first) => smaller + 1 + rest.partition_point(is_tie_before),
-        _ => smaller,
-    }
-}
-
 /// The child in which the element of this rank is or would be put, and how many elements come before that
-/// child.
-fn find<T: Element>(children: &[Child<T>], rank: usize) -> (usize, usize) {
-    let mut before = 0;
+/// child. The children have `len` elements together.
+#[inline]
+fn find<L: Leaf>(children: &[Child<L>], len: usize, rank: usize) -> (usize, usize) {
     let last = children.len() - 1;
+    let before_last = len - children[last].len;
+    if rank >= before_last {
+        return (last, before_last);
+    }
+    let mut before = 0;
     for (index, child) in children[..last].iter().enumerate() {
         if rank < before + child.len {
             return (index, before);
@@ -489,7 +395,7 @@ fn find<T: Element>(children: &[Child<T>], rank: usize) -> (usize, usize) {
 }
 
 /// Refills an underfull child from a sibling, or merges the two.
-fn rebalance<T: Element>(children: &mut Vec<Child<T>>, index: usize) {
+fn rebalance<L: Leaf>(children: &mut Vec<Child<L>>, index: usize) {
     if children.len() == 1 {
         return;
     }
@@ -504,24 +410,16 @@ fn rebalance<T: Element>(children: &mut Vec<Child<T>>, index: usize) {
     }
 }
 
-fn tree_over<T: Element>(mut children: Vec<Child<T>>) -> Tree<T> {
+fn tree_over<L: Leaf>(mut children: Vec<Child<L>>) -> BTree<L> {
     let root = if children.len() > 1 { Some(Child::inner(children)) } else { children.pop() };
-    Tree { root }
-}
-
-/// Inserts an item. The vector grows in small steps, because there are many small collections.
-fn insert<T>(all: &mut Vec<T>, index: usize, new: T) {
-    if all.len() == all.capacity() {
-        all.reserve_exact((all.len() / 4).max(1));
-    }
-    all.insert(index, new);
+    BTree { root }
 }
 
 #[cfg(test)]
-impl<T: Element> Tree<T> {
+impl<L: Leaf> BTree<L> {
     /// How many nodes two trees share.
     pub(super) fn shares_with(&self, other: &Self) -> usize {
-        fn nodes<T: Element>(child: &Child<T>, all: &mut Vec<*const Node<T>>) {
+        fn nodes<L: Leaf>(child: &Child<L>, all: &mut Vec<*const Node<L>>) {
             all.push(Arc::as_ptr(&child.node));
             if let Node::Inner(children) = &*child.node {
                 children.iter().for_each(|child| nodes(child, all));
@@ -533,5 +431,21 @@ impl<T: Element> Tree<T> {
             all.into_iter().collect::<std::collections::BTreeSet<_>>()
         };
         of(self).intersection(&of(other)).count()
+    }
+
+    /// The memory that the allocator gives to the nodes, if `of_leaf` returns that of a leaf's own allocations.
+    pub(super) fn allocated_bytes(&self, of_leaf: fn(&L) -> usize) -> usize {
+        use super::packed_leaf::size_class;
+        fn below<L: Leaf>(child: &Child<L>, of_leaf: fn(&L) -> usize) -> usize {
+            let own = match &*child.node {
+                Node::Leaf(leaf) => of_leaf(leaf),
+                Node::Inner(children) => {
+                    size_class(children.capacity() * size_of::<Child<L>>())
+                        + children.iter().map(|child| below(child, of_leaf)).sum::<usize>()
+                }
+            };
+            own + size_class(size_of::<(usize, usize, Node<L>)>())
+        }
+        self.root.as_ref().map_or(0, |root| below(root, of_leaf))
     }
 }

@@ -1,6 +1,6 @@
 //! A tree behaves like a vector, and its clones are isolated from each other.
 
-use super::{Element, Tree, node, visited};
+use super::{Element, Tree, leaf, node, visited};
 use base::Rng;
 use proptest::prelude::*;
 
@@ -32,7 +32,7 @@ fn of(elements: impl IntoIterator<Item = u32>) -> Tree<u32> {
 
 #[test]
 fn a_tree_of_any_size_is_built_in_bulk() {
-    let full = (node::LEAF_ELEMENTS_MAX * node::INNER_MAX) as u32;
+    let full = (leaf::LEAF_ELEMENTS_MAX * node::INNER_MAX) as u32;
     for count in (0..200).chain(full - 1..full + 2).chain([full * node::INNER_MAX as u32 + 1]) {
         assert_matches_model(&Tree::from_ordered(0..count), &Vec::from_iter(0..count));
     }
@@ -200,5 +200,5 @@ fn free_some_is_incremental() {
     while last.free_some(100) {
         rounds += 1;
     }
-    assert!((100_000 / (100 + node::LEAF_ELEMENTS_MAX)..=1_000).contains(&rounds), "{rounds} rounds");
+    assert!((100_000 / (100 + leaf::LEAF_ELEMENTS_MAX)..=1_000).contains(&rounds), "{rounds} rounds");
 }

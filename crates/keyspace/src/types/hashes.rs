@@ -2,9 +2,8 @@
 //! rely on. A large hash is ordered by the keyed hash of its field names.
 
 use super::form::{Form, TreeForm};
-use super::members::{Members, Named};
+use super::members::Members;
 use super::{Collection, FieldExpiry, OTHER_TYPE, Typed, digest_bytes};
-use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -12,52 +11,25 @@ use crate::journal::collections;
 use crate::packed::FieldRow;
 use crate::position::MemberOrder;
 use crate::rdb::{HashField, Value};
-use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
+use crate::tree::{BULK_MIN, Element, Tree, TreeBuilder, slot_bytes};
 use crate::view::View;
 use base::UnixMillis;
 use base::database::hashes::Indexed;
 use base::database::{Database, Expiry, Hash, Hashes, WrongType};
+use field::FieldHash;
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
-const DUPLICATE: BadChunk = BadChunk("a duplicate field");
+/// The encoding of a field in a tree.
+mod field;
 
-#[derive(Clone, Debug)]
-pub(crate) struct Field {
-    hash: u64,
-    name: Blob,
-    value: Blob,
-    until: Option<UnixMillis>,
-}
+const DUPLICATE: BadChunk = BadChunk("a duplicate field");
 
 /// A field's deadline, and the hash by which the field is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct FieldDeadline {
     at: UnixMillis,
     hash: u64,
-}
-
-impl Element for Field {
-    type Key = u64;
-
-    fn key(&self) -> u64 {
-        self.hash
-    }
-
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>() + self.name.heap_bytes() + self.value.heap_bytes()
-    }
-
-    fn relocate(&mut self, range: MovedRange) {
-        self.name.relocate(range);
-        self.value.relocate(range);
-    }
-}
-
-impl Named for Field {
-    fn name(&self) -> &[u8] {
-        self.name.bytes()
-    }
 }
 
 impl Element for FieldDeadline {
@@ -75,19 +47,13 @@ impl Element for FieldDeadline {
 /// The tree form of a hash.
 #[derive(Clone, Debug)]
 pub(crate) struct HashTree {
-    pub(super) fields: Members<Field>,
+    pub(super) fields: Members<FieldHash>,
     /// The fields' deadlines, earliest first. Fields with the same deadline and hash have one element each.
     deadlines: Tree<FieldDeadline>,
 }
 
 /// A hash.
 pub(crate) type HashValue = Form<HashTree>;
-
-impl Field {
-    fn row(&self) -> FieldRow<'_> {
-        FieldRow { name: self.name.bytes(), value: self.value.bytes(), until: self.until }
-    }
-}
 
 impl FieldRow<'_> {
     fn is_live(&self, now: UnixMillis) -> bool {
@@ -117,15 +83,10 @@ impl HashTree {
         self.deadlines.remove(rank);
     }
 
-    fn field(&self, FieldRow { name, value, until }: FieldRow<'_>) -> Field {
-        Field { hash: self.fields.hash(name), name: Blob::new(name), value: Blob::new(value), until }
-    }
-
     /// Sets a field. Returns its old deadline, if it existed.
     fn put(&mut self, row: FieldRow<'_>) -> Option<Option<UnixMillis>> {
-        let field = self.field(row);
-        let Field { hash, until, .. } = field;
-        let before = self.fields.put(field).map(|old| old.until);
+        let (hash, until) = (self.fields.hash(row.name), row.until);
+        let before = field::encode(hash, row, |field| self.fields.put(field, |old| old.row().until));
         if before.flatten() != until {
             self.remove_deadline(before.flatten(), hash);
             self.add_deadline(until, hash);
@@ -135,16 +96,18 @@ impl HashTree {
 
     /// Removes a field. Returns whether it was live at `now`.
     fn remove(&mut self, name: &[u8], now: UnixMillis) -> bool {
-        let Some(field) = self.fields.remove(name) else { return false };
-        self.remove_deadline(field.until, field.hash);
-        field.row().is_live(now)
+        let removed = self.fields.remove(name, |old| (old.key(), old.row().until, old.row().is_live(now)));
+        let Some((hash, until, was_live)) = removed else { return false };
+        self.remove_deadline(until, hash);
+        was_live
     }
 
     fn remove_expired(&mut self, now: UnixMillis) -> usize {
         let count = self.count_expired(now);
         for deadline in self.deadlines.remove_range(0, count).iter() {
-            let removed = self.fields.remove_hashed(deadline.hash, |field| field.until == Some(deadline.at));
-            base::invariant!("a deadline belongs to a field", removed.is_some());
+            let removed =
+                self.fields.remove_hashed(deadline.hash, |field| field.row().until == Some(deadline.at));
+            base::invariant!("a deadline belongs to a field", removed);
         }
         count
     }
@@ -169,7 +132,7 @@ impl HashValue {
         };
         let due = hash.deadlines.iter().take(hash.count_expired(now));
         let field = |deadline: &FieldDeadline| {
-            hash.fields.find_hashed(deadline.hash, |field| field.until == Some(deadline.at))
+            hash.fields.find_hashed(deadline.hash, |field| field.row().until == Some(deadline.at))
         };
         due.filter_map(field).map(|(_, field)| Box::from(field.row().name)).collect()
     }
@@ -231,8 +194,10 @@ impl HashValue {
             self.put(row, order);
         }
         if let Form::Tree(hash) = self {
-            let rest = rows.map(|row| hash.field(row)).collect();
-            hash.fields.put_all(rest);
+            // The fields are encoded in their given order first, because a sort needs them all at once.
+            let mut encoded = TreeBuilder::default();
+            rows.for_each(|row| field::encode(hash.fields.hash(row.name), row, |field| encoded.push(field)));
+            hash.fields.put_all(encoded.finish().iter().collect());
         }
         self.count() - before
     }
@@ -267,7 +232,7 @@ impl HashValue {
     fn find(&self, name: &[u8]) -> Option<FieldRow<'_>> {
         match self {
             Form::Packed(packed) => packed.find_name::<FieldRow<'_>>(name).map(|(_, row)| row),
-            Form::Tree(hash) => hash.fields.get(name).map(Field::row),
+            Form::Tree(hash) => hash.fields.get(name).map(|field| field.row()),
         }
     }
 
@@ -308,7 +273,7 @@ impl TreeForm for HashTree {
     }
 
     fn rows_from(&self, rank: usize) -> impl Iterator<Item = FieldRow<'_>> {
-        self.fields.tree().iter_from(rank).map(Field::row)
+        self.fields.tree().iter_from(rank).map(|field| field.row())
     }
 
     fn push(&mut self, row: FieldRow<'_>) {
@@ -316,7 +281,7 @@ impl TreeForm for HashTree {
     }
 
     fn relocate(&mut self, range: MovedRange) {
-        self.fields.relocate_with(range, Field::relocate);
+        self.fields.relocate(range);
         self.deadlines.relocate(range);
     }
 
@@ -331,7 +296,7 @@ impl TreeForm for HashTree {
             .fields
             .tree()
             .iter()
-            .filter_map(|field| field.until.map(|at| FieldDeadline { at, hash: field.hash }))
+            .filter_map(|field| field.row().until.map(|at| FieldDeadline { at, hash: field.key() }))
             .collect();
         deadlines.sort_unstable();
         base::invariant!(

@@ -2,14 +2,13 @@
 
 use super::form::{Form, TreeForm};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
-use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::collections;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
-use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
+use crate::tree::{BULK_MIN, Entry, Head, PackedTree};
 use crate::view::View;
 use base::database::{Direction, List, Lists, WrongType};
 use siphasher::sip::SipHasher13;
@@ -17,24 +16,15 @@ use siphasher::sip::SipHasher13;
 /// The minimum overhead of an element in a Redis listpack.
 const LISTPACK_ELEMENT_BYTES: usize = 2;
 
-impl Element for Blob {
+/// A list's element has only its bytes.
+impl Head for () {
     type Key = ();
 
-    fn key(&self) {}
-
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>() + self.heap_bytes()
-    }
-
-    fn relocate(&mut self, range: MovedRange) {
-        if let Blob::Shared(bytes) = self {
-            range.move_bytes(bytes);
-        }
-    }
+    fn key(self) {}
 }
 
 /// A list.
-pub(crate) type ListValue = Form<Tree<Blob>>;
+pub(crate) type ListValue = Form<PackedTree<()>>;
 
 impl Typed for ListValue {
     fn of(collection: &Collection) -> Option<&Self> {
@@ -57,7 +47,7 @@ impl ListValue {
             return;
         }
         let list = self.promote(order);
-        let part = Tree::from_ordered(elements.iter().map(|element| Blob::new(element)));
+        let part = elements.iter().map(|element| Entry::new((), element)).collect();
         let tail = list.split_off(rank);
         list.append(part);
         list.append(tail);
@@ -70,7 +60,7 @@ impl ListValue {
         }
         let list = self.promote(order);
         for (index, element) in elements.iter().enumerate() {
-            list.insert(rank + index, Blob::new(element));
+            list.insert(rank + index, Entry::new((), element));
         }
     }
 
@@ -86,18 +76,18 @@ impl ListValue {
         {
             return;
         }
-        self.promote(order).update(rank, |old| *old = Blob::new(element));
+        self.promote(order).replace(rank, Entry::new((), element));
     }
 
     fn get(&self, rank: usize) -> Option<&[u8]> {
         match self {
             Form::Packed(packed) => packed.rows::<&[u8]>().nth(rank),
-            Form::Tree(list) => list.get(rank).map(Blob::bytes),
+            Form::Tree(list) => list.get(rank).map(|entry| entry.bytes),
         }
     }
 }
 
-impl TreeForm for Tree<Blob> {
+impl TreeForm for PackedTree<()> {
     type Row<'a> = &'a [u8];
 
     fn empty(_: MemberOrder) -> Self {
@@ -113,11 +103,11 @@ impl TreeForm for Tree<Blob> {
     }
 
     fn rows_from(&self, rank: usize) -> impl Iterator<Item = &[u8]> {
-        self.iter_from(rank).map(Blob::bytes)
+        self.iter_from(rank).map(|entry| entry.bytes)
     }
 
     fn push(&mut self, row: &[u8]) {
-        self.push(Blob::new(row));
+        self.insert(self.len(), Entry::new((), row));
     }
 
     fn relocate(&mut self, range: MovedRange) {
@@ -189,7 +179,7 @@ impl List for ListValue {
             }
             (Direction::Backward, Form::Tree(list)) => {
                 let mut elements = (0..=from).rev().zip(list.iter_back_from(from));
-                elements.all(|(index, element)| visit(index, element.bytes()))
+                elements.all(|(index, element)| visit(index, element.bytes))
             }
             (Direction::Backward, Form::Packed(packed)) => {
                 let mut elements = (0..=from).rev().zip(packed.rows_back_from::<&[u8]>(from));
@@ -225,7 +215,7 @@ impl Lists for View<'_> {
             match list {
                 Form::Packed(packed) => _ = packed.replace::<&[u8]>(packed.span::<&[u8]>(from, count), &[]),
                 // Removing a single element is much cheaper than splitting and joining the tree.
-                Form::Tree(tree) if count == 1 && from < before => _ = tree.remove(from),
+                Form::Tree(tree) if count == 1 && from < before => tree.remove(from),
                 Form::Tree(tree) => {
                     let removed = tree.remove_range(from, count);
                     Form::Tree(Box::new(removed)).into_collection().release(lazy_free);

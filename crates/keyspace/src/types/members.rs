@@ -5,9 +5,11 @@
 use crate::compaction::MovedRange;
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
-use crate::tree::{Element, Tree};
+use crate::tree::leaf::Leaf;
+use crate::tree::{Entry, Head, PackedLeaf, PackedTree, TreeBuilder};
 use base::database::CURSOR_STEP;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 /// A scan returns a collection of up to this many elements in one step, whatever its COUNT. Redis does so for
 /// listpacks, and applications rely on it.
@@ -27,11 +29,28 @@ const PREFETCH_NAME_BYTES_MAX: usize = 256;
 /// One pass over a collection is cheaper than searches, if there is a search for every `PASS_RATIO` elements.
 const PASS_RATIO: usize = 8;
 
-/// An element with a name, whose key is the hash of that name.
-pub(crate) trait Named: Element<Key = u64> {
-    fn name(&self) -> &[u8];
+/// The head of an element that has a name. The key is the hash of that name.
+pub(crate) trait Named: Head<Key = u64> {
+    /// The name within an element's bytes.
+    #[inline]
+    fn name(bytes: &[u8]) -> &[u8] {
+        bytes
+    }
+}
 
-    /// The order of elements in a tree.
+impl<'a, H: Named> Entry<'a, H> {
+    #[inline]
+    pub(crate) fn name(self) -> &'a [u8] {
+        H::name(self.bytes)
+    }
+
+    /// Compares the element with a name that has this hash, in the order of a tree.
+    #[inline]
+    fn compare_to(self, hash: u64, name: &[u8]) -> Ordering {
+        self.key().cmp(&hash).then_with(|| self.name().cmp(name))
+    }
+
+    /// Compares two elements in the order of a tree.
     #[inline]
     fn compare(&self, other: &Self) -> Ordering {
         self.key().cmp(&other.key()).then_with(|| self.name().cmp(other.name()))
@@ -40,19 +59,55 @@ pub(crate) trait Named: Element<Key = u64> {
 
 /// Elements by name.
 #[derive(Clone, Debug)]
-pub(crate) struct Members<T: Named> {
-    tree: Tree<T>,
+pub(crate) struct Members<H: Named> {
+    tree: PackedTree<H>,
     order: MemberOrder,
 }
 
-impl<T: Named> Members<T> {
+/// Looks up names in ascending order. A lookup continues in the leaf of the previous lookup, and searches the
+/// tree only for a name beyond that leaf. So many lookups cost one pass, and few cost one search each.
+pub(crate) struct Seeker<'a, H: Named> {
+    tree: &'a PackedTree<H>,
+    /// The leaf and index of the first element that isn't below the previous name; `None` at the tree's end.
+    place: Option<(&'a PackedLeaf<H>, usize)>,
+}
+
+impl<H: Named> Seeker<'_, H> {
+    /// Whether an element has this name, whose hash is `hash`.
+    #[inline]
+    pub(crate) fn contains(&mut self, hash: u64, name: &[u8]) -> bool {
+        while let Some((leaf, index)) = &mut self.place {
+            if leaf.key(leaf.len() - 1) >= hash {
+                while leaf.key(*index) < hash {
+                    *index += 1;
+                }
+                if leaf.key(*index) > hash {
+                    return false;
+                }
+                let ordering = leaf.get(*index).name().cmp(name);
+                if ordering.is_ge() {
+                    return ordering.is_eq();
+                }
+            }
+            self.place = self.tree.leaf_of(self.tree.search(hash, |element| element.name() < name));
+        }
+        false
+    }
+}
+
+impl<H: Named> Members<H> {
     pub(crate) fn new(order: MemberOrder) -> Self {
-        Self { tree: Tree::default(), order }
+        Self { tree: PackedTree::default(), order }
     }
 
     /// The elements, in order.
-    pub(crate) fn tree(&self) -> &Tree<T> {
+    pub(crate) fn tree(&self) -> &PackedTree<H> {
         &self.tree
+    }
+
+    /// A seeker before the first element.
+    pub(crate) fn seeker(&self) -> Seeker<'_, H> {
+        Seeker { tree: &self.tree, place: self.tree.leaf_of(0) }
     }
 
     /// The hash by which `name` is ordered.
@@ -61,8 +116,8 @@ impl<T: Named> Members<T> {
     }
 
     /// The rank and element for a name with this hash (`Ok`), or its insertion rank (`Err`).
-    fn locate(&self, hash: u64, name: &[u8]) -> Result<(usize, &T), usize> {
-        match self.tree.search_last(hash, |element| (element.key(), element.name()) <= (hash, name)) {
+    fn locate(&self, hash: u64, name: &[u8]) -> Result<(usize, Entry<'_, H>), usize> {
+        match self.tree.search_last(hash, |element| element.compare_to(hash, name).is_le()) {
             (count, Some(last)) if last.key() == hash && last.name() == name => Ok((count - 1, last)),
             (count, _) => Err(count),
         }
@@ -79,14 +134,23 @@ impl<T: Named> Members<T> {
         is_large
     }
 
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&T> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Entry<'_, H>> {
         Some(self.locate(self.hash(name), name).ok()?.1)
     }
 
-    /// Inserts an element. Returns the old element of the same name, if there was one.
-    pub(crate) fn put(&mut self, element: T) -> Option<T> {
+    /// Inserts an element. If it replaces an element of the same name, returns what `read` takes from the
+    /// old element.
+    pub(crate) fn put<R>(
+        &mut self,
+        element: Entry<'_, H>,
+        read: impl FnOnce(Entry<'_, H>) -> R,
+    ) -> Option<R> {
         match self.locate(element.key(), element.name()) {
-            Ok((rank, _)) => Some(self.tree.update(rank, |found| std::mem::replace(found, element))),
+            Ok((rank, old)) => {
+                let result = read(old);
+                self.tree.replace(rank, element);
+                Some(result)
+            }
             Err(rank) => {
                 self.tree.insert(rank, element);
                 None
@@ -100,10 +164,10 @@ impl<T: Named> Members<T> {
     }
 
     /// Like `put` for each of `elements` in turn.
-    pub(crate) fn put_all(&mut self, mut elements: Vec<T>) {
+    pub(crate) fn put_all(&mut self, mut elements: Vec<Entry<'_, H>>) {
         // The sort is stable, so the last element with a name wins. It also merges sorted runs in linear
         // time.
-        elements.sort_by(T::compare);
+        elements.sort_by(Entry::compare);
         elements.dedup_by(|later, kept| {
             let is_same = later.compare(kept).is_eq();
             if is_same {
@@ -112,71 +176,65 @@ impl<T: Named> Members<T> {
             is_same
         });
         if self.tree.last().zip(elements.first()).is_none_or(|(last, first)| last.compare(first).is_lt()) {
-            self.tree.append(Tree::from_ordered(elements.into_iter()));
+            self.tree.append(elements.into_iter().collect());
         } else if self.prefers_pass(elements.len()) {
-            self.tree = Tree::from_ordered(self.merged_with(elements).into_iter());
+            self.tree = self.merged_with(elements);
         } else {
-            elements.into_iter().for_each(|element| drop(self.put(element)));
+            elements.into_iter().for_each(|element| _ = self.put(element, |_| ()));
         }
     }
 
     /// Merges the tree's elements with the sorted `new` elements. A new element replaces an old element of
     /// the same name.
-    fn merged_with(&self, new: Vec<T>) -> Vec<T> {
-        let mut merged = Vec::with_capacity(self.tree.len() + new.len());
+    fn merged_with(&self, new: Vec<Entry<'_, H>>) -> PackedTree<H> {
+        let mut merged = TreeBuilder::default();
         let mut old = self.tree.iter().peekable();
         for element in new {
             while let Some(before) = old.next_if(|old| old.compare(&element).is_lt()) {
-                merged.push(before.clone());
+                merged.push(before);
             }
             old.next_if(|old| old.compare(&element).is_eq());
             merged.push(element);
         }
-        merged.extend(old.cloned());
-        merged
-    }
-
-    /// Filters the sorted `candidates`. With `is_wanted`, keeps the candidates whose names are in this
-    /// collection; without it, keeps the others.
-    pub(crate) fn filter(&self, candidates: &mut Vec<&T>, is_wanted: bool) {
-        if !self.prefers_pass(candidates.len()) {
-            return candidates.retain(|one| self.locate(one.key(), one.name()).is_ok() == is_wanted);
-        }
-        let mut own = self.tree.iter().peekable();
-        candidates.retain(|one| {
-            while own.next_if(|own| own.compare(one).is_lt()).is_some() {}
-            own.peek().is_some_and(|own| own.compare(one).is_eq()) == is_wanted
-        });
+        old.for_each(|element| merged.push(element));
+        merged.finish()
     }
 
     /// Adds an element. Returns false if an element with that name exists.
-    pub(crate) fn add(&mut self, element: T) -> bool {
+    pub(crate) fn add(&mut self, element: Entry<'_, H>) -> bool {
         let Err(rank) = self.locate(element.key(), element.name()) else { return false };
         self.tree.insert(rank, element);
         true
     }
 
-    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<T> {
-        let (rank, _) = self.locate(self.hash(name), name).ok()?;
-        Some(self.tree.remove(rank))
+    /// Removes the element with this name, and returns what `read` takes from that element.
+    pub(crate) fn remove<R>(&mut self, name: &[u8], read: impl FnOnce(Entry<'_, H>) -> R) -> Option<R> {
+        let (rank, old) = self.locate(self.hash(name), name).ok()?;
+        let result = read(old);
+        self.tree.remove(rank);
+        Some(result)
     }
 
-    /// Removes the first element with this hash that matches.
-    pub(crate) fn remove_hashed(&mut self, hash: u64, matches: impl Fn(&T) -> bool) -> Option<T> {
-        let (rank, _) = self.find_hashed(hash, matches)?;
-        Some(self.tree.remove(rank))
+    /// Removes the first element with this hash that matches. Returns whether there was such an element.
+    pub(crate) fn remove_hashed(&mut self, hash: u64, matches: impl Fn(Entry<'_, H>) -> bool) -> bool {
+        let rank = self.find_hashed(hash, matches).map(|(rank, _)| rank);
+        rank.map(|rank| self.tree.remove(rank)).is_some()
     }
 
     /// The first element with this hash that matches, and its rank.
-    pub(crate) fn find_hashed(&self, hash: u64, matches: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
+    pub(crate) fn find_hashed(
+        &self,
+        hash: u64,
+        matches: impl Fn(Entry<'_, H>) -> bool,
+    ) -> Option<(usize, Entry<'_, H>)> {
         let first = self.tree.search(hash, |element| element.key() < hash);
         let collisions = self.tree.iter_from(first).take_while(|element| element.key() == hash);
-        (first..).zip(collisions).find(|(_, element)| matches(element))
+        (first..).zip(collisions).find(|(_, element)| matches(*element))
     }
 
     /// Visits about `limit` elements from `cursor` on, and returns the next cursor. Elements that share a
     /// cursor value are visited together.
-    pub(crate) fn scan(&self, cursor: u64, limit: usize, mut visit: impl FnMut(&T)) -> Option<u64> {
+    pub(crate) fn scan(&self, cursor: u64, limit: usize, mut visit: impl FnMut(Entry<'_, H>)) -> Option<u64> {
         let from = cursor.saturating_mul(1 << DROPPED_BITS);
         let start = self.tree.search(from, |element| element.key() < from);
         let is_small = self.tree.len() <= SCANNED_AT_ONCE_MAX
@@ -195,8 +253,18 @@ impl<T: Named> Members<T> {
         None
     }
 
-    pub(crate) fn relocate_with(&mut self, range: MovedRange, move_element: impl FnMut(&mut T, MovedRange)) {
-        self.tree.relocate_with(range, move_element);
+    /// See `PackedTree::relocate`.
+    pub(crate) fn relocate(&mut self, range: MovedRange) {
+        self.tree.relocate(range);
+    }
+
+    /// See `PackedTree::relocate_with`.
+    pub(crate) fn relocate_with(
+        &mut self,
+        range: MovedRange,
+        move_long: impl FnMut(H, &mut Arc<[u8]>, MovedRange),
+    ) {
+        self.tree.relocate_with(range, move_long);
     }
 
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {

@@ -3,57 +3,42 @@
 use super::form::{Form, TreeForm};
 use super::members::{Members, Named};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
-use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::{Command, collections};
 use crate::position::MemberOrder;
 use crate::rdb::{self, Value};
-use crate::tree::{BULK_MIN, Element, slot_bytes};
+use crate::tree::{BULK_MIN, Entry, Head};
 use crate::view::View;
 use base::database::sets::SetOperation;
 use base::database::{Database, Set, Sets, WrongType};
 use siphasher::sip::SipHasher13;
 
-#[derive(Clone, Debug)]
-pub(crate) struct Member {
-    hash: u64,
-    bytes: Blob,
-}
+/// The head of a set's member: the member's hash.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemberHash(u64);
 
-impl Element for Member {
+impl Head for MemberHash {
     type Key = u64;
 
-    fn key(&self) -> u64 {
-        self.hash
-    }
-
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>() + self.bytes.heap_bytes()
-    }
-
-    fn relocate(&mut self, range: MovedRange) {
-        self.bytes.relocate(range);
+    fn key(self) -> u64 {
+        self.0
     }
 }
 
-impl Named for Member {
-    fn name(&self) -> &[u8] {
-        self.bytes.bytes()
-    }
-}
+impl Named for MemberHash {}
 
 /// The tree form of a set.
 #[derive(Clone, Debug)]
-pub(crate) struct SetTree(pub(super) Members<Member>);
+pub(crate) struct SetTree(pub(super) Members<MemberHash>);
 
 /// A set.
 pub(crate) type SetValue = Form<SetTree>;
 
 impl SetTree {
-    fn member(&self, bytes: &[u8]) -> Member {
-        Member { hash: self.0.hash(bytes), bytes: Blob::new(bytes) }
+    fn member<'a>(&self, bytes: &'a [u8]) -> Entry<'a, MemberHash> {
+        Entry::new(MemberHash(self.0.hash(bytes)), bytes)
     }
 
     /// Computes a union, an intersection or a difference by merging the sets in hash order. The result shares
@@ -66,7 +51,7 @@ impl SetTree {
             let mut union = sets.pop().unwrap_or_else(|| Self::empty(order));
             let mut pending = Vec::new();
             for set in &sets {
-                pending.extend(set.0.tree().iter().cloned());
+                pending.extend(set.0.tree().iter());
                 // Merge early, so that memory stays proportional to the result even if a key is given many
                 // times.
                 if pending.len() >= union.len() {
@@ -78,9 +63,12 @@ impl SetTree {
         }
         let mut result = Self::empty(order);
         if let Some((first, others)) = sets.split_first() {
-            let mut kept: Vec<&Member> = first.0.tree().iter().collect();
-            others.iter().for_each(|set| set.0.filter(&mut kept, operation == SetOperation::Intersection));
-            result.0.put_all(kept.into_iter().cloned().collect());
+            let mut kept: Vec<_> = first.0.tree().iter().collect();
+            let is_wanted = operation == SetOperation::Intersection;
+            for mut seeker in others.iter().map(|set| set.0.seeker()) {
+                kept.retain(|member| seeker.contains(member.key(), member.bytes) == is_wanted);
+            }
+            result.0.put_all(kept);
         }
         result
     }
@@ -122,7 +110,7 @@ impl SetValue {
                 let found = packed.find_name::<&[u8]>(member).map(|(span, _)| span);
                 found.is_some_and(|span| packed.replace::<&[u8]>(span, &[]))
             }
-            Form::Tree(set) => set.0.remove(member).is_some(),
+            Form::Tree(set) => set.0.remove(member, |_| ()).is_some(),
         }
     }
 }
@@ -157,7 +145,7 @@ impl TreeForm for SetTree {
     }
 
     fn rows_from(&self, rank: usize) -> impl Iterator<Item = &[u8]> {
-        self.0.tree().iter_from(rank).map(Named::name)
+        self.0.tree().iter_from(rank).map(Entry::name)
     }
 
     fn push(&mut self, row: &[u8]) {
@@ -166,7 +154,7 @@ impl TreeForm for SetTree {
     }
 
     fn relocate(&mut self, range: MovedRange) {
-        self.0.relocate_with(range, Member::relocate);
+        self.0.relocate(range);
     }
 
     fn free_some(&mut self, limit: usize) -> bool {

@@ -4,7 +4,6 @@
 use super::form::{Form, TreeForm};
 use super::members::{Members, Named};
 use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
-use crate::blob::Blob;
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -13,25 +12,28 @@ use crate::packed::ScoredRow;
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::rdb::Value;
-use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
+use crate::tree::{BULK_MIN, Entry, Head, PackedTree};
 use crate::view::View;
 use base::database::{Direction, SortedSet, SortedSets, WrongType};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
+use std::sync::Arc;
 
-/// A member in the order of scores.
-#[derive(Clone, Debug)]
+/// Both indexes have their own copy of a member of up to this length. They share a longer member, which then
+/// takes less memory than two copies.
+const COPIED_BYTES_MAX: usize = 48;
+
+/// The head of a member in the order of scores.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Ranked {
     score: f64,
-    member: Blob,
 }
 
-/// A member in the order of hashes.
-#[derive(Clone, Debug)]
+/// The head of a member in the order of hashes.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Scored {
     hash: u64,
     score: f64,
-    member: Blob,
 }
 
 /// An integer that sorts like the score. Both zeros map to the same integer, because they compare equal.
@@ -40,41 +42,34 @@ fn order_of(score: f64) -> u64 {
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }
 
-impl Element for Ranked {
+impl Head for Ranked {
     type Key = u64;
 
-    fn key(&self) -> u64 {
+    const INLINE_BYTES_MAX: usize = COPIED_BYTES_MAX;
+    /// A long member is shared with the hash index, and counted there.
+    const COUNTS_LONG: bool = false;
+
+    fn key(self) -> u64 {
         order_of(self.score)
     }
-
-    /// A long member is shared with the hash index, and counted there.
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>()
-    }
 }
 
-impl Element for Scored {
+impl Head for Scored {
     type Key = u64;
 
-    fn key(&self) -> u64 {
+    const INLINE_BYTES_MAX: usize = COPIED_BYTES_MAX;
+
+    fn key(self) -> u64 {
         self.hash
     }
-
-    fn bytes(&self) -> u64 {
-        slot_bytes::<Self>() + self.member.heap_bytes()
-    }
 }
 
-impl Named for Scored {
-    fn name(&self) -> &[u8] {
-        self.member.bytes()
-    }
-}
+impl Named for Scored {}
 
 /// The tree form of a sorted set.
 #[derive(Clone, Debug)]
 pub(crate) struct SortedSetTree {
-    ranked: Tree<Ranked>,
+    ranked: PackedTree<Ranked>,
     pub(super) scored: Members<Scored>,
     /// Counts removals of the lowest member, to time prefetches. Not replicated state.
     pops: usize,
@@ -83,69 +78,86 @@ pub(crate) struct SortedSetTree {
 /// A sorted set.
 pub(crate) type SortedSetValue = Form<SortedSetTree>;
 
-impl Ranked {
-    fn row(&self) -> ScoredRow<'_> {
-        ScoredRow { member: self.member.bytes(), score: self.score }
+impl<'a> Entry<'a, Ranked> {
+    fn row(self) -> ScoredRow<'a> {
+        ScoredRow { member: self.bytes, score: self.head.score }
     }
 }
 
+impl<'a> Entry<'a, Scored> {
+    /// The same member, for the order of scores.
+    fn ranked(self) -> Entry<'a, Ranked> {
+        self.with_head(Ranked { score: self.head.score })
+    }
+}
+
+/// The allocation that both indexes share, if the member is long.
+fn shared_member(member: &[u8]) -> Option<Arc<[u8]>> {
+    (member.len() > COPIED_BYTES_MAX).then(|| member.into())
+}
+
 /// The number of members that sort before this score and member.
-fn rank_of(ranked: &Tree<Ranked>, score: f64, member: &[u8]) -> usize {
+fn rank_of(ranked: &PackedTree<Ranked>, score: f64, member: &[u8]) -> usize {
     let key = order_of(score);
-    ranked.search(key, |found| (found.key(), found.member.bytes()) < (key, member))
+    ranked.search(key, |found| (found.key(), found.bytes) < (key, member))
 }
 
 impl SortedSetTree {
     fn unrank(&mut self, score: f64, member: &[u8]) {
-        let rank = rank_of(&self.ranked, score, member);
-        let removed = self.ranked.remove(rank);
-        base::invariant!("a member has its rank", removed.member.bytes() == member);
+        let key = order_of(score);
+        let (count, last) = self.ranked.search_last(key, |found| found.bytes <= member);
+        base::invariant!("a member has its rank", last.is_some_and(|last| last.bytes == member));
+        self.ranked.remove(count - 1);
+    }
+
+    /// The element for a member whose `shared_member` is `shared`.
+    fn entry<'a>(&self, member: &'a [u8], shared: Option<&'a Arc<[u8]>>, score: f64) -> Entry<'a, Scored> {
+        let head = Scored { hash: self.scored.hash(member), score };
+        shared.map_or(Entry::new(head, member), |shared| Entry::shared(head, shared))
     }
 
     /// Sets a member's score, and returns the old one.
     fn put(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        let name = Blob::new(member);
-        let scored = Scored { hash: self.scored.hash(member), score, member: name.clone() };
-        let before = self.scored.put(scored).map(|old| old.score);
+        let shared = shared_member(member);
+        let entry = self.entry(member, shared.as_ref(), score);
+        let before = self.scored.put(entry, |old| old.head.score);
         if let Some(old) = before {
             self.unrank(old, member);
         }
-        let rank = rank_of(&self.ranked, score, member);
-        self.ranked.insert(rank, Ranked { score, member: name });
+        self.ranked.insert(rank_of(&self.ranked, score, member), entry.ranked());
         before
     }
 
     /// Like `put` for each member in turn, but rebuilds both indexes.
     fn put_all(&mut self, members: &[(impl AsRef<[u8]>, f64)]) {
-        let new = members.iter().map(|(member, score)| {
-            let member = member.as_ref();
-            Scored { hash: self.scored.hash(member), score: *score, member: Blob::new(member) }
-        });
-        let new: Vec<Scored> = new.collect();
-        let rank = |scored: &Scored| Ranked { score: scored.score, member: scored.member.clone() };
+        let shared: Vec<_> = members.iter().map(|(member, _)| shared_member(member.as_ref())).collect();
+        let new = members.iter().zip(&shared);
+        let new: Vec<_> = new
+            .map(|((member, score), shared)| self.entry(member.as_ref(), shared.as_ref(), *score))
+            .collect();
         // The input is often in the order of scores already, which makes the sort linear.
-        let mut ranked: Vec<Ranked> = self.ranked.iter().cloned().chain(new.iter().map(rank)).collect();
+        let mut ranked: Vec<_> = self.ranked.iter().chain(new.iter().map(|entry| entry.ranked())).collect();
         self.scored.put_all(new);
         if self.scored.tree().len() < ranked.len() {
             // Some scores were replaced.
             ranked.clear();
-            ranked.extend(self.scored.tree().iter().map(rank));
+            ranked.extend(self.scored.tree().iter().map(Entry::ranked));
         }
-        ranked.sort_by(|a, b| a.key().cmp(&b.key()).then_with(|| a.member.bytes().cmp(b.member.bytes())));
-        self.ranked = Tree::from_ordered(ranked.into_iter());
+        ranked.sort_by(|a, b| a.key().cmp(&b.key()).then_with(|| a.bytes.cmp(b.bytes)));
+        self.ranked = ranked.into_iter().collect();
     }
 
     fn remove(&mut self, member: &[u8]) -> bool {
-        let Some(removed) = self.scored.remove(member) else { return false };
+        let Some(score) = self.scored.remove(member, |old| old.head.score) else { return false };
         // Priority queues pop the lowest member. That needs no search, and the next members are prefetched.
-        if self.ranked.first().is_some_and(|first| first.member.bytes() == member) {
+        if self.ranked.first().is_some_and(|first| first.bytes == member) {
             self.ranked.remove(0);
             self.pops = (self.pops + 1) % PREFETCH_BATCH_MAX;
             if self.pops == 0 {
-                self.scored.prefetch(self.ranked.iter().map(|next| next.member.bytes()));
+                self.scored.prefetch(self.ranked.iter().map(|next| next.bytes));
             }
         } else {
-            self.unrank(removed.score, member);
+            self.unrank(score, member);
         }
         true
     }
@@ -153,7 +165,7 @@ impl SortedSetTree {
     /// The number of leading members for which `is_before` is true, assuming lexicographic order.
     fn count_before_lex(&self, is_before: impl Fn(&[u8]) -> bool) -> usize {
         let (Some(first), Some(last)) = (self.ranked.first(), self.ranked.last()) else { return 0 };
-        let is_before = |found: &Ranked| is_before(found.member.bytes());
+        let is_before = |found: Entry<'_, Ranked>| is_before(found.bytes);
         if first.key() == last.key() {
             return self.ranked.search(first.key(), is_before);
         }
@@ -237,7 +249,7 @@ impl TreeForm for SortedSetTree {
     type Row<'a> = ScoredRow<'a>;
 
     fn empty(order: MemberOrder) -> Self {
-        Self { ranked: Tree::default(), scored: Members::new(order), pops: 0 }
+        Self { ranked: PackedTree::default(), scored: Members::new(order), pops: 0 }
     }
 
     fn len(&self) -> usize {
@@ -249,7 +261,7 @@ impl TreeForm for SortedSetTree {
     }
 
     fn rows_from(&self, rank: usize) -> impl Iterator<Item = ScoredRow<'_>> {
-        self.ranked.iter_from(rank).map(Ranked::row)
+        self.ranked.iter_from(rank).map(|found| found.row())
     }
 
     fn push(&mut self, row: ScoredRow<'_>) {
@@ -258,13 +270,11 @@ impl TreeForm for SortedSetTree {
 
     fn relocate(&mut self, range: MovedRange) {
         self.ranked.relocate(range);
-        self.scored.relocate_with(range, |Scored { score, member, .. }, range| {
+        self.scored.relocate_with(range, |Scored { score, .. }, member, range| {
             // The two trees share each long member.
-            if let Blob::Shared(bytes) = member
-                && range.move_bytes_of(2, bytes)
-            {
-                let rank = rank_of(&self.ranked, *score, member.bytes());
-                self.ranked.update(rank, |ranked| ranked.member = member.clone());
+            if range.move_bytes_of(2, member) {
+                let rank = rank_of(&self.ranked, score, member);
+                self.ranked.replace(rank, Entry::shared(Ranked { score }, member));
             }
         });
     }
@@ -275,11 +285,11 @@ impl TreeForm for SortedSetTree {
 
     fn check(&self) {
         self.scored.check();
-        self.ranked.check(|a, b| (a.key(), a.member.bytes()) < (b.key(), b.member.bytes()));
+        self.ranked.check(|a, b| (a.key(), a.bytes) < (b.key(), b.bytes));
         base::invariant!("both orders have all members", self.ranked.len() == self.scored.tree().len());
         for found in self.ranked.iter() {
-            let scored = self.scored.get(found.member.bytes()).map(|scored| scored.score.to_bits());
-            base::invariant!("both orders have one score", scored == Some(found.score.to_bits()));
+            let scored = self.scored.get(found.bytes).map(|scored| scored.head.score.to_bits());
+            base::invariant!("both orders have one score", scored == Some(found.head.score.to_bits()));
         }
     }
 
@@ -325,7 +335,7 @@ impl SortedSet for SortedSetValue {
     fn score(&self, member: &[u8]) -> Option<f64> {
         match self {
             Form::Packed(packed) => packed.find_name::<ScoredRow<'_>>(member).map(|(_, row)| row.score),
-            Form::Tree(set) => set.scored.get(member).map(|found| found.score),
+            Form::Tree(set) => set.scored.get(member).map(|found| found.head.score),
         }
     }
 
@@ -379,7 +389,7 @@ impl SortedSet for SortedSetValue {
                 self.rows().for_each(|row| visit(row.member, row.score));
                 None
             }
-            Form::Tree(set) => set.scored.scan(cursor, limit, |found| visit(found.name(), found.score)),
+            Form::Tree(set) => set.scored.scan(cursor, limit, |found| visit(found.name(), found.head.score)),
         }
     }
 }

@@ -171,6 +171,9 @@ pub struct KeyInfo {
     pub encoding: &'static str,
     /// Memory used by the key and its value in bytes, including all overhead.
     pub memory_bytes: u64,
+    /// The size by which the work and the memory of reading or copying the whole value are estimated. It
+    /// exceeds `memory_bytes` if the value has many short elements, which are stored packed.
+    pub unpacked_bytes: u64,
     /// Access statistics. `None` where they can't be reported because replicas would disagree.
     pub usage: Option<KeyUsage>,
     /// The shard revision of the last write. 0 for a copy of a value that no shard has written yet.

@@ -2,6 +2,7 @@
 //! database, so the result must be copied before the command can change that database.
 
 use base::meter::{Meter, Overdraft};
+use std::ops::Deref;
 
 /// A list of byte strings that share one buffer.
 #[derive(Debug, Default)]
@@ -12,12 +13,12 @@ pub(crate) struct Copies {
 
 impl Copies {
     /// Copies these elements, and charges the copies to the request's memory allowance.
-    pub(crate) fn of<'a>(
-        mut elements: impl Iterator<Item = &'a [u8]>,
+    pub(crate) fn of(
+        mut elements: impl Iterator<Item: Deref<Target = [u8]>>,
         meter: Meter<'_>,
     ) -> Result<Self, Overdraft> {
         let mut copies = Self::default();
-        elements.try_for_each(|element| copies.push(element, meter)).map(|()| copies)
+        elements.try_for_each(|element| copies.push(&element, meter)).map(|()| copies)
     }
 
     /// Charges a copy of `element` to the request's memory allowance, and appends the copy.

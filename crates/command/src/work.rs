@@ -1,7 +1,7 @@
 //! Estimates how much data a command walks over, so that a long command can be kept off the engine's thread.
 //!
-//! The unit is a byte of the values' memory. Commands that take time in proportion to their arguments, or
-//! that skip through a value, count as zero.
+//! The unit is a byte of the values' unpacked size. Commands that take time in proportion to their arguments,
+//! or that skip through a value, count as zero.
 
 use crate::args::{integer, is};
 use crate::families::documents;
@@ -66,7 +66,7 @@ pub fn may_walk(spec: &Spec) -> bool {
 pub fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u64 {
     let Some(walk) = walk_of(spec) else { return 0 };
     let sources = spec.key_refs(args).into_iter().filter(|key| !key.flags.has(KeyFlags::OW));
-    let sizes = sources.map(|key| db.key_info(args[key.index]).map_or(0, |info| info.memory_bytes));
+    let sizes = sources.map(|key| db.key_info(args[key.index]).map_or(0, |info| info.unpacked_bytes));
     match walk {
         Walk::Sum => sizes.sum(),
         Walk::Paths => documents::walked_bytes(spec, args, db),

@@ -33,7 +33,7 @@ pub struct SharedEntry {
     pub expires_at: Option<UnixMillis>,
     /// The next time at which the key, or a field of its hash, expires.
     pub next_deadline: Option<UnixMillis>,
-    /// The memory of the key and its value.
+    /// About the memory of a copy of the key and its value. See `KeyInfo::unpacked_bytes`.
     pub memory_bytes: u64,
     /// The value without its expired fields, if the caller asked for the value.
     pub value: Option<SharedValue>,
@@ -113,6 +113,14 @@ impl SharedValue {
         let mut typed = Vec::new();
         self.write_rdb(&mut typed);
         typed
+    }
+
+    /// The size by which the memory of serializing the value is estimated. See `KeyInfo::unpacked_bytes`.
+    pub fn unpacked_bytes(&self) -> u64 {
+        match &self.0 {
+            Repr::String(_) => self.memory_bytes(),
+            Repr::Collection(collection) => collection.unpacked_bytes(),
+        }
     }
 
     pub(crate) fn write_rdb(&self, to: &mut Vec<u8>) {

@@ -289,7 +289,7 @@ fn table_of<'a>(
 
 /// Whether a value is split into fragments or parts.
 fn is_long(collection: Option<&Collection>) -> bool {
-    collection.is_some_and(|collection| collection.cost() > WHOLE_BYTES_MAX as u64)
+    collection.is_some_and(|collection| collection.unpacked_bytes() > WHOLE_BYTES_MAX as u64)
 }
 
 /// Writes a record, or its next part from `written` on. Returns the next cursor, unless the value is

@@ -257,6 +257,11 @@ impl Table {
         record.cost() + self.collection(record).map_or(0, Collection::cost)
     }
 
+    /// The size by which reading or copying a record and its collection is estimated.
+    pub(crate) fn unpacked_bytes(&self, record: &Record) -> u64 {
+        self.cost(record).max(crate::types::unpacked_bytes_min(record.kind(), || self.count(record)))
+    }
+
     /// The length of a string, or the number of elements of another value, whether resident or cold.
     pub(crate) fn count(&self, record: &Record) -> usize {
         match self.collection(record) {

@@ -24,7 +24,7 @@ mod packed_leaf;
 /// The operations of a tree with packed leaves.
 mod packed_tree;
 
-pub(crate) use packed_leaf::{Entry, Head, INLINE_BYTES_MAX, PackedLeaf};
+pub(crate) use packed_leaf::{Entry, Head, INLINE_BYTES_MAX, PackedLeaf, size_class};
 pub(crate) use packed_tree::{PackedTree, TreeBuilder};
 
 #[cfg(test)]
@@ -238,7 +238,7 @@ impl<L: Leaf> BTree<L> {
         self.root = Some(Child::leaf(leaf));
     }
 
-    /// Inserts, changes or removes one element at `rank`, and rebalances the tree. `change` gets the leaf, the
+    /// Inserts, changes or removes elements at `rank`, and rebalances the tree. `change` gets the leaf, the
     /// index in that leaf, and the memory of the leaf's elements, which `change` must keep up to date.
     fn edit<R>(&mut self, rank: usize, change: impl FnOnce(&mut L, usize, &mut u64) -> R) -> R {
         let root = self.root.as_mut().expect("an element is at its rank");

@@ -41,6 +41,10 @@ pub(crate) mod strings;
 /// The fixed memory overhead of a collection in tree form: its slot, its trees' allocations and spare
 /// capacity.
 const COLLECTION_BYTES: u64 = 160;
+/// About the memory that a short string takes outside a collection, in a reply or in an RDB value.
+const UNPACKED_STRING_BYTES: u64 = 32;
+/// The unpacked size of a collection with up to this many elements is its memory.
+const UNPACKED_UNCOUNTED_MAX: usize = 128;
 /// About this many elements are freed at once, and the rest lazily.
 const FREED_AT_ONCE_MAX: usize = 128;
 
@@ -96,6 +100,18 @@ pub(crate) const OTHER_TYPE: BadChunk = BadChunk("parts of different types of on
 pub(crate) fn digest_bytes(hasher: &mut SipHasher13, bytes: &[u8]) {
     hasher.write(&(bytes.len() as u64).to_le_bytes());
     hasher.write(bytes);
+}
+
+/// The least size by which reading or copying a value of `count` elements is estimated. A short element takes
+/// a few bytes in a collection, but its time and its temporary memory are those of any other element.
+pub(crate) fn unpacked_bytes_min(kind: Kind, count: impl FnOnce() -> usize) -> u64 {
+    let strings = match kind {
+        Kind::List | Kind::Set => 1,
+        Kind::Hash | Kind::SortedSet => 2,
+        _ => return 0,
+    };
+    let count = count();
+    if count > UNPACKED_UNCOUNTED_MAX { count as u64 * strings * UNPACKED_STRING_BYTES } else { 0 }
 }
 
 impl Collection {
@@ -171,11 +187,16 @@ impl Collection {
         self.contents().cost()
     }
 
+    /// The size by which reading or copying the whole collection is estimated.
+    pub(crate) fn unpacked_bytes(&self) -> u64 {
+        self.cost().max(unpacked_bytes_min(self.kind(), || self.contents().count()))
+    }
+
     /// Prefetches for lookups of these members or fields. Returns false, and does nothing, if the collection
     /// is too small to benefit.
     pub(crate) fn prefetch<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         match self {
-            Collection::Set(Form::Tree(set)) => set.0.prefetch(names),
+            Collection::Set(SetValue::Strings(Form::Tree(set))) => set.0.prefetch(names),
             Collection::Hash(Form::Tree(hash)) => hash.fields.prefetch(names),
             Collection::SortedSet(Form::Tree(set)) => set.scored.prefetch(names),
             _ => false,

@@ -86,7 +86,7 @@ impl View<'_> {
     /// whether the value is included. A short value is copied, and a long value is shared copy-on-write.
     pub fn share(&mut self, key: &[u8], wants_value: impl FnOnce(Kind, u64) -> bool) -> Option<SharedEntry> {
         let (table, record) = (&self.store().table, self.live(key)?);
-        let (kind, memory_bytes) = (record.kind(), table.cost(record));
+        let (kind, memory_bytes) = (record.kind(), table.unpacked_bytes(record));
         let value = wants_value(kind, memory_bytes).then(|| match table.collection(record) {
             None => Repr::String(Bytes::copy_from_slice(record.value())),
             Some(collection) => Repr::Collection(collection.clone_at(self.now)),
@@ -212,6 +212,7 @@ impl Database for View<'_> {
                 _ => "raw",
             },
             memory_bytes: self.store().table.cost(record),
+            unpacked_bytes: self.store().table.unpacked_bytes(record),
             usage: (!usage.hidden).then(|| KeyUsage {
                 idle_ms: u64::from(idle_s) * 1000,
                 frequency: usage.is_lfu().then(|| usage.lfu.frequency(record, usage.at(self.now))),

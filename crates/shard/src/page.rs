@@ -79,7 +79,7 @@ fn encode_page_keys(
         let before = keys.len();
         at = view.scan(position, 1, &mut |key, _| keys.push(key.to_vec()));
         let info = keys[before..].iter().filter_map(|key| view.key_info(key));
-        bytes += info.map(|info| info.memory_bytes).sum::<u64>();
+        bytes += info.map(|info| info.unpacked_bytes).sum::<u64>();
     }
     let at = at.or(after);
     to.push(u8::from(at.is_some()));

@@ -460,7 +460,7 @@ impl Workspace {
             return false;
         }
         let db = self.execution.keyspace.database(database, self.execution.now);
-        let moved = moves.then(|| db.key_info(args[1])).flatten().map_or(0, |info| info.memory_bytes);
+        let moved = moves.then(|| db.key_info(args[1])).flatten().map_or(0, |info| info.unpacked_bytes);
         moved + work::walked_bytes(spec, args, &db) > INLINE_WORK_BYTES_MAX
     }
 

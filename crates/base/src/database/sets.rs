@@ -1,7 +1,9 @@
 //! The set interface. Members are ordered by a keyed hash, identically on all replicas.
 
 use super::WrongType;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::ops::Deref;
 
 /// An operation on several sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +16,49 @@ pub enum SetOperation {
     Difference,
 }
 
+/// The length of the longest `i64` in decimal.
+const DIGITS_MAX: usize = 20;
+
+/// The bytes of a set's member. A set may store an integer in binary, and then has no digits to lend.
+#[derive(Clone, Copy, Debug)]
+pub enum Member<'a> {
+    /// Bytes that the set stores.
+    Stored(&'a [u8]),
+    /// The offset at which an integer's text begins, and a buffer that ends with that text.
+    Digits(u8, [u8; DIGITS_MAX]),
+}
+
+impl Member<'_> {
+    /// The member that is this integer in decimal.
+    #[inline]
+    pub fn of_integer(integer: i64) -> Self {
+        let (mut text, mut start, mut rest) = ([b'-'; DIGITS_MAX], DIGITS_MAX, integer.unsigned_abs());
+        loop {
+            start -= 1;
+            text[start] = b'0' + (rest % 10) as u8;
+            rest /= 10;
+            if rest == 0 {
+                return Member::Digits(start as u8 - u8::from(integer < 0), text);
+            }
+        }
+    }
+}
+
+impl Deref for Member<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Member::Stored(bytes) => bytes,
+            Member::Digits(start, text) => &text[usize::from(*start)..],
+        }
+    }
+}
+
+/// Tells whether a set contains a member. The first argument is the member's hash, if it is known.
+pub type Seeker<'a> = Box<dyn FnMut(Option<u64>, &[u8]) -> bool + 'a>;
+
 /// A read-only view of a set. It has at least one member.
 pub trait Set {
     /// The number of members.
@@ -25,12 +70,26 @@ pub trait Set {
     /// True if the set contains `member`.
     fn contains(&self, member: &[u8]) -> bool;
     /// The member at `index` in the set's own order, for random picks; in logarithmic time.
-    fn get(&self, index: usize) -> Option<&[u8]>;
+    fn get(&self, index: usize) -> Option<Member<'_>>;
     /// Visits the members in the set's order until `visit` returns false.
     fn walk(&self, visit: &mut dyn FnMut(&[u8]) -> bool);
+    /// Like `walk`, but `visit` may keep the members, and gets each member's hash if the set stores it.
+    fn walk_hashed<'a>(&'a self, visit: &mut dyn FnMut(Option<u64>, Member<'a>) -> bool) {
+        let _ = (0..self.len()).filter_map(|index| self.get(index)).all(|member| visit(None, member));
+    }
+    /// A faster `contains` for the members of another set of the same database, which must be looked up in
+    /// the order of that set's `walk_hashed`. All sets have the same order, so the lookups are a merge.
+    fn seeker(&self) -> Seeker<'_> {
+        Box::new(|_, member| self.contains(member))
+    }
     /// All members, in the set's order.
-    fn members(&self) -> Vec<&[u8]> {
-        (0..self.len()).filter_map(|index| self.get(index)).collect()
+    fn members(&self) -> Vec<Member<'_>> {
+        let mut members = Vec::with_capacity(self.len());
+        self.walk_hashed(&mut |_, member| {
+            members.push(member);
+            true
+        });
+        members
     }
     /// Visits about `limit` members from `cursor` (0 to begin), or all members of a small set. Returns the
     /// next cursor, or `None` at the end. A member that exists throughout a scan is visited at least once,

@@ -12,11 +12,11 @@ use crate::execute::{Context, check_length};
 use crate::families::sampling::{Sample, SampleRequest};
 use crate::families::scans::{ElementScan, reply_page};
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
-use base::database::sets::SetOperation;
+use base::database::sets::{Member, SetOperation};
 use base::database::{Database, EventClass, Set, WrongType};
 use base::meter::{Meter, Overdraft};
 use resp::Writer;
-use resp::number::parse_integer;
+use resp::number::{IntegerText, parse_integer};
 
 /// Sets of at most this many integers are returned in numeric order.
 const INTSET_ENTRIES_MAX: usize = 512;
@@ -144,7 +144,7 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 /// The result of an operation on sets, which is charged as temporary data.
-type Members<'a> = Result<Vec<&'a [u8]>, Overdraft>;
+type Members<'a> = Result<Vec<Member<'a>>, Overdraft>;
 
 fn sadd(c: &mut Context<'_>) -> Result<(), Error> {
     let added = c.db.set_add(c.args[1], &c.args[2..])?;
@@ -212,7 +212,7 @@ fn reply_as_intset(
         return false;
     }
     numbers.sort_unstable();
-    numbers.iter().for_each(|number| reply.bulk(number.to_string().as_bytes()));
+    numbers.iter().for_each(|number| reply.bulk(IntegerText::new(*number).as_bytes()));
     true
 }
 
@@ -262,7 +262,7 @@ fn srandmember(c: &mut Context<'_>) -> Result<(), Error> {
     let picks = Sample::new(&request, set.len(), c.seed, c.meter)?;
     request.reply_header(picks.len(), &mut c.reply);
     for member in picks.filter_map(|index| set.get(index)) {
-        c.reply.bulk(member);
+        c.reply.bulk(&member);
         check_length(c.reply.position() - start, c.meter)?;
     }
     Ok(())
@@ -301,11 +301,11 @@ fn intersection<'a>(sets: &[Option<&'a dyn Set>], limit: usize, meter: Meter<'_>
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return Ok(Vec::new()) };
     sets.sort_by_key(|set| set.len());
     let Some((smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
-    select(*smallest, limit, meter, |member| others.iter().all(|set| set.contains(member)))
+    select(*smallest, others.iter().copied(), true, limit, meter)
 }
 
 fn union<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
-    let mut distinct = Vec::new();
+    let mut distinct: Vec<Member<'a>> = Vec::new();
     let mut compact_at = 0;
     for (index, set) in sets.iter().enumerate() {
         meter.within(|| meter.charge_elements(distinct.len() + set.map_or(0, Set::len)))?;
@@ -313,8 +313,8 @@ fn union<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
         // Remove duplicates along the way, so that a key that is given many times doesn't multiply the
         // memory.
         if distinct.len() > compact_at || index + 1 == sets.len() {
-            distinct.sort();
-            distinct.dedup();
+            distinct.sort_by(|a, b| a[..].cmp(b));
+            distinct.dedup_by(|a, b| a[..] == b[..]);
             compact_at = 2 * distinct.len();
         }
     }
@@ -323,21 +323,26 @@ fn union<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
 
 fn difference<'a>(sets: &[Option<&'a dyn Set>], meter: Meter<'_>) -> Members<'a> {
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Vec::new()) };
-    select(*first, usize::MAX, meter, |member| !others.iter().flatten().any(|set| set.contains(member)))
+    select(*first, others.iter().flatten().copied(), false, usize::MAX, meter)
 }
 
-/// The first `limit` members that satisfy `keep`.
-fn select<'a>(set: &'a dyn Set, limit: usize, meter: Meter<'_>, keep: impl Fn(&[u8]) -> bool) -> Members<'a> {
-    let (mut at, mut kept) = (0, Vec::new());
-    set.walk(&mut |member| {
-        if keep(member) && meter.charge_elements(1).is_ok() {
-            kept.push(at);
+/// The first `limit` members of `set` that are in all of the `others` if `is_wanted`, and otherwise in none.
+fn select<'a>(
+    set: &'a dyn Set,
+    others: impl Iterator<Item = &'a dyn Set>,
+    is_wanted: bool,
+    limit: usize,
+    meter: Meter<'_>,
+) -> Members<'a> {
+    let (mut seekers, mut kept) = (Vec::from_iter(others.map(Set::seeker)), Vec::new());
+    set.walk_hashed(&mut |hash, member| {
+        let is_kept = seekers.iter_mut().all(|contains| contains(hash, &member) == is_wanted);
+        if is_kept && meter.charge_elements(1).is_ok() {
+            kept.push(member);
         }
-        at += 1;
         kept.len() < limit
     });
-    meter.check()?;
-    Ok(kept.into_iter().filter_map(|index| set.get(index)).collect())
+    meter.check().map(|()| kept)
 }
 
 /// The sets at `keys`. Every key is type-checked before anything is computed.
@@ -364,7 +369,9 @@ fn store(c: &mut Context<'_>, operation: SetOperation, event: &'static str) -> R
     let before = c.overwritten_kind(target);
     let sets = sets_at(c.db, sources)?;
     if c.meter.is_on() {
-        c.meter.within(|| charge_stored(result(operation, &sets, c.meter)?.into_iter(), c.meter))?;
+        c.meter.within(|| {
+            charge_stored(result(operation, &sets, c.meter)?.iter().map(|member| &member[..]), c.meter)
+        })?;
     }
     let (count, replaced) =
         if sets.iter().flatten().map(|set| set.len()).sum::<usize>() < COMBINED_IN_PLACE_MIN {

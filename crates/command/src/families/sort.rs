@@ -5,6 +5,7 @@
 //! command to a single shard only if that shard has all keys that the patterns can name.
 
 use crate::families::strings::write_string;
+use base::database::sets::Member;
 use base::meter::Meter;
 
 use crate::args::{float, integer, is};
@@ -192,23 +193,30 @@ impl<'a> Source<'a> {
         }
     }
 
-    fn elements(self) -> Vec<&'a [u8]> {
+    /// All elements. The members of a set are stored in `held`.
+    fn elements<'b>(self, held: &'b mut Vec<Member<'a>>) -> Vec<&'b [u8]> {
         match self {
             Source::Missing => Vec::new(),
             Source::List(list) => list.elements(),
-            Source::Set(set) => set.members(),
+            Source::Set(set) => hold(held, set.members()),
             Source::SortedSet(set) => set.members().into_iter().map(|(member, _)| member).collect(),
         }
     }
 
-    fn get(self, index: usize) -> Option<&'a [u8]> {
+    fn get(self, index: usize) -> Option<Member<'a>> {
         match self {
             Source::Missing => None,
-            Source::List(list) => list.get(index),
+            Source::List(list) => list.get(index).map(Member::Stored),
             Source::Set(set) => set.get(index),
-            Source::SortedSet(set) => set.at(index).map(|(member, _)| member),
+            Source::SortedSet(set) => set.at(index).map(|(member, _)| Member::Stored(member)),
         }
     }
+}
+
+/// Stores `members` in `held`, and borrows their bytes from there.
+fn hold<'a, 'b>(held: &'b mut Vec<Member<'a>>, members: Vec<Member<'a>>) -> Vec<&'b [u8]> {
+    *held = members;
+    held.iter().map(|member| &member[..]).collect()
 }
 
 /// Sorts bytewise, by the elements or by their BY values. Missing values sort first.
@@ -262,14 +270,15 @@ fn directed(order: Ordering, descending: bool) -> Ordering {
     if descending { order.reverse() } else { order }
 }
 
-/// The sorted elements within LIMIT.
-fn results<'a>(
+/// The sorted elements within LIMIT, which may borrow from `held`.
+fn results<'a, 'b>(
     db: &'a dyn Database,
     key: &[u8],
     options: &Options<'_>,
     in_script: bool,
     meter: Meter<'_>,
-) -> Result<Vec<&'a [u8]>, Error> {
+    held: &'b mut Vec<Member<'a>>,
+) -> Result<Vec<&'b [u8]>, Error> {
     let source = Source::new(db, key)?;
     let length = source.len();
     let first = options.offset.min(length);
@@ -281,10 +290,10 @@ fn results<'a>(
         let backward = options.descending && matches!(source, Source::SortedSet(_) | Source::List(_));
         let index = |at: usize| if backward { length - 1 - at } else { at };
         meter.charge_elements(window.len())?;
-        return Ok(window.filter_map(|at| source.get(index(at))).collect());
+        return Ok(hold(held, window.filter_map(|at| source.get(index(at))).collect()));
     }
     meter.charge_elements(length)?;
-    let mut elements = source.elements();
+    let mut elements = source.elements(held);
     if is_unordered {
         sort_by_bytes(db, &mut elements, None, options.descending, meter)?;
     } else if options.alpha {
@@ -299,7 +308,8 @@ fn results<'a>(
 fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
     let options = Options::parse(c.args, may_store)?;
     let db: &dyn Database = c.db;
-    let elements = results(db, c.args[1], &options, c.in_script, c.meter)?;
+    let mut held = Vec::new();
+    let elements = results(db, c.args[1], &options, c.in_script, c.meter, &mut held)?;
     let get = if options.get.is_empty() { &[&b"#"[..]] } else { &options.get[..] };
     let found = elements.iter().flat_map(|element| get.iter().map(|pattern| look_up(db, pattern, element)));
     match options.store {

@@ -9,6 +9,7 @@ use crate::execute::Context;
 use crate::families::sorted_ranges::store;
 use crate::families::sorted_sets::{normalize_zero, reply_member, reply_members, sorted_set};
 use crate::spec::{self, Flags as F, KeyFlags as K, KeySpec, Spec};
+use base::database::sets::Member;
 use base::database::{Database, Direction, Kind, Set, SortedSet};
 use base::meter::{Meter, Overdraft};
 use twox_hash::XxHash3_64;
@@ -109,7 +110,7 @@ fn normalize_score(score: f64) -> f64 {
 }
 
 /// Members of the inputs, with scores.
-type Scored<'a> = Vec<(&'a [u8], f64)>;
+type Scored<'a> = Vec<(Member<'a>, f64)>;
 
 /// An input: a set, a sorted set, or a missing key.
 #[derive(Clone, Copy)]
@@ -147,7 +148,9 @@ impl<'a> Members<'a> {
         match self {
             Members::None => Vec::new(),
             Members::Plain(set) => set.members().into_iter().map(|member| (member, 1.0)).collect(),
-            Members::Sorted(set) => set.members(),
+            Members::Sorted(set) => {
+                set.members().into_iter().map(|(member, score)| (Member::Stored(member), score)).collect()
+            }
         }
     }
 
@@ -261,7 +264,7 @@ fn result<'a>(
         Operation::Intersection => intersection(&sources, options.aggregate),
         Operation::Difference => difference(&sources),
     };
-    members.sort_by(|(left, a), (right, b)| a.total_cmp(b).then_with(|| left.cmp(right)));
+    members.sort_by(|(left, a), (right, b)| a.total_cmp(b).then_with(|| left[..].cmp(right)));
     Ok((members, options.with_scores))
 }
 
@@ -271,19 +274,19 @@ fn union<'a>(
     meter: Meter<'_>,
 ) -> Result<Scored<'a>, Overdraft> {
     // Sorting brings a member's scores together. Comparing hashes first avoids most comparisons of bytes.
-    let mut all: Vec<((u64, &[u8]), f64)> = Vec::new();
+    let mut all: Vec<((u64, Member<'a>), f64)> = Vec::new();
     let mut compact_at = 0;
     for (index, source) in sources.iter().enumerate() {
         meter.within(|| meter.charge_elements(all.len() + source.members.len()))?;
         all.extend(source.members.all().into_iter().map(|(member, score)| {
-            ((XxHash3_64::oneshot(member), member), normalize_score(aggregate.term(source.weight, score)))
+            ((XxHash3_64::oneshot(&member), member), normalize_score(aggregate.term(source.weight, score)))
         }));
         // Merge duplicates along the way, so that a key that is given many times doesn't multiply the memory.
         if all.len() > compact_at || index + 1 == sources.len() {
             // The sort is stable, so that scores are aggregated in the order of their sources.
-            all.sort_by_key(|(member, _)| *member);
+            all.sort_by(|((a, left), _), ((b, right), _)| a.cmp(b).then_with(|| left[..].cmp(right)));
             all.dedup_by(|(later, score), (member, sum)| {
-                let is_same = later == member;
+                let is_same = later.0 == member.0 && later.1[..] == member.1[..];
                 if is_same {
                     *sum = aggregate.of(*sum, *score);
                 }
@@ -329,7 +332,7 @@ fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Re
 fn put(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
     let (members, _) = result((c.db, c.dialect, c.meter), &c.args[2..], operation, true, command)?;
     let copies = Copies::of(members.iter().map(|(member, _)| *member), c.meter)?;
-    let members: Scored<'_> = copies.iter().zip(members.iter().map(|(_, score)| *score)).collect();
+    let members: Vec<_> = copies.iter().zip(members.iter().map(|(_, score)| *score)).collect();
     store(c, c.args[1], &members, command)
 }
 

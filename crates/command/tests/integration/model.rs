@@ -211,7 +211,14 @@ impl Database for Model {
     fn key_info(&self, key: &[u8]) -> Option<KeyInfo> {
         let kind = self.kind(key)?;
         let usage = Some(KeyUsage { idle_ms: 2500, frequency: None });
-        Some(KeyInfo { kind, encoding: "raw", memory_bytes: 56, usage, revision: base::Revision(1) })
+        Some(KeyInfo {
+            kind,
+            encoding: "raw",
+            memory_bytes: 56,
+            unpacked_bytes: 56,
+            usage,
+            revision: base::Revision(1),
+        })
     }
 
     fn len(&self) -> u64 {

@@ -14,6 +14,7 @@ use super::leaf::{Fill, Leaf, count_before};
 use crate::compaction::MovedRange;
 use crate::prefetch::prefetch_slice;
 use std::fmt::Debug;
+use std::mem::replace;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -78,13 +79,11 @@ impl<'a, H: Head> Entry<'a, H> {
         self.head.key()
     }
 
-    /// The element's memory, which depends only on the length of its string. The bytes in the leaf count one
-    /// and a half times, which covers the spare capacity and the nodes of a tree after many removals.
+    /// The element's memory, which depends only on the length of its string.
     #[inline]
     pub(super) fn cost(self) -> u64 {
-        let is_counted = H::COUNTS_LONG && self.is_long();
-        let allocation = if is_counted { size_class(COUNTS_BYTES + self.bytes.len()) } else { 0 };
-        ((self.leaf_bytes() * 3).div_ceil(2) + allocation) as u64
+        let length = self.bytes.len();
+        if self.is_long() { slot_cost::<H>(0) + long_cost::<H>(length) } else { slot_cost::<H>(length) }
     }
 
     /// The bytes that the element adds to the size of a leaf.
@@ -160,11 +159,19 @@ impl<H: Head> PackedLeaf<H> {
 
     /// Moves all elements to a new leaf without spare capacity.
     pub(super) fn take(&mut self) -> Self {
-        Self {
-            slots: take_from(&mut self.slots, 0),
-            inline: take_from(&mut self.inline, 0),
-            long: take_from(&mut self.long, 0),
-        }
+        self.take_from(0, 0, 0)
+    }
+
+    /// Moves the three arrays from these indexes on to a new leaf without spare capacity.
+    fn take_from(&mut self, slot: usize, inline: usize, long: usize) -> Self {
+        let moved = Self {
+            slots: copy_of(&self.slots[slot..]),
+            inline: copy_of(&self.inline[inline..]),
+            long: self.long.split_off(long),
+        };
+        self.slots.truncate(slot);
+        self.inline.truncate(inline);
+        moved
     }
 
     /// Inserts an element at `index`.
@@ -183,23 +190,26 @@ impl<H: Head> PackedLeaf<H> {
         self.slots.insert(index, Slot { head: entry.head, end: (start + inline.len()) as u16 | flag });
     }
 
-    /// Removes the element at `index`.
-    pub(super) fn remove(&mut self, index: usize) {
-        let (start, slot) = (self.start(index), self.slots[index]);
-        if slot.is_long() {
-            self.long.remove(self.long_before(index));
+    /// Removes the elements at these indexes, and returns their memory.
+    pub(super) fn remove(&mut self, indexes: Range<usize>) -> u64 {
+        let inline = self.start(indexes.start)..self.start(indexes.end);
+        let long = self.long_before(indexes.start)..self.long_before(indexes.end);
+        let cost = self.cost(indexes.clone(), long.clone());
+        if !long.is_empty() {
+            self.long.drain(long);
             trim(&mut self.long);
         }
-        self.slots.remove(index);
+        self.slots.drain(indexes.clone());
         trim(&mut self.slots);
-        self.splice(start..slot.end(), &[], index);
+        self.splice(inline, &[], indexes.start);
+        cost
     }
 
     /// Replaces the element at `index`.
     pub(super) fn replace(&mut self, index: usize, entry: Entry<'_, H>) {
         let (start, slot) = (self.start(index), self.slots[index]);
         if slot.is_long() != entry.is_long() {
-            self.remove(index);
+            self.remove(index..index + 1);
             self.insert(index, entry);
         } else if slot.is_long() {
             let long_index = self.long_before(index);
@@ -246,6 +256,15 @@ impl<H: Head> PackedLeaf<H> {
         self.inline[old.start..end].copy_from_slice(new);
     }
 
+    /// The memory of the elements at these `indexes`, whose long strings are at the indexes `long`.
+    #[inline]
+    fn cost(&self, indexes: Range<usize>, long: Range<usize>) -> u64 {
+        let mut start = self.start(indexes.start);
+        let lengths = self.slots[indexes].iter().map(|slot| slot.end() - replace(&mut start, slot.end()));
+        let long = self.long[long].iter().map(|long| long_cost::<H>(long.len()));
+        lengths.map(slot_cost::<H>).sum::<u64>() + long.sum::<u64>()
+    }
+
     /// The offset in `inline` at which the string of the element at `index` begins.
     #[inline]
     fn start(&self, index: usize) -> usize {
@@ -289,7 +308,7 @@ impl<H: Head> Leaf for PackedLeaf<H> {
     }
 
     fn bytes(&self) -> u64 {
-        self.items(0..self.len()).map(Entry::cost).sum()
+        self.cost(0..self.len(), 0..self.long.len())
     }
 
     #[inline]
@@ -343,11 +362,7 @@ impl<H: Head> Leaf for PackedLeaf<H> {
 
     fn split_at(&mut self, index: usize) -> Self {
         let (start, long_index) = (self.start(index), self.long_before(index));
-        let mut right = Self {
-            slots: take_from(&mut self.slots, index),
-            inline: take_from(&mut self.inline, start),
-            long: take_from(&mut self.long, long_index),
-        };
+        let mut right = self.take_from(index, start, long_index);
         shift(&mut right.slots, (start as u16).wrapping_neg());
         *self = self.take();
         right
@@ -365,10 +380,23 @@ impl<H: Head> Leaf for PackedLeaf<H> {
     }
 }
 
+/// The memory that is charged for a slot and a short string of this length. The bytes in a leaf count one and
+/// a half times, which covers the spare capacity and the nodes of a tree even after many removals.
+#[inline]
+fn slot_cost<H: Head>(length: usize) -> u64 {
+    ((size_of::<Slot<H>>() + length) as u64 * 3).div_ceil(2)
+}
+
+/// The memory that is charged for a long string of this length, and for the pointer to that string.
+#[inline]
+fn long_cost<H: Head>(length: usize) -> u64 {
+    (LONG_BYTES * 3 / 2 + if H::COUNTS_LONG { size_class(COUNTS_BYTES + length) } else { 0 }) as u64
+}
+
 /// The memory of an allocation of this many bytes. The allocator, mimalloc, has four size classes for each
 /// doubling, and the pages at the end of a large allocation take no memory until they are written.
 #[inline]
-pub(super) fn size_class(bytes: usize) -> usize {
+pub(crate) fn size_class(bytes: usize) -> usize {
     let step = (bytes.next_power_of_two() / 8).clamp(16, 4096);
     (bytes + step - 1) & !(step - 1)
 }
@@ -417,11 +445,11 @@ fn trim<T>(all: &mut Vec<T>) {
     }
 }
 
-/// Moves the items from `index` on to the smallest allocation that holds them.
-fn take_from<T>(all: &mut Vec<T>, index: usize) -> Vec<T> {
-    let mut taken = Vec::with_capacity(capacity_for::<T>(all.len() - index));
-    taken.extend(all.drain(index..));
-    taken
+/// Copies items to the smallest allocation that holds them.
+fn copy_of<T: Copy>(all: &[T]) -> Vec<T> {
+    let mut copy = Vec::with_capacity(capacity_for::<T>(all.len()));
+    copy.extend_from_slice(all);
+    copy
 }
 
 fn append<T>(all: &mut Vec<T>, mut more: Vec<T>) {

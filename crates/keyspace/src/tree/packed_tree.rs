@@ -21,10 +21,20 @@ impl<H: Head> PackedTree<H> {
 
     /// Removes the element at `rank`, which must exist.
     pub(crate) fn remove(&mut self, rank: usize) {
-        self.edit(rank, |leaf, index, bytes| {
-            *bytes -= leaf.get(index).cost();
-            leaf.remove(index);
-        });
+        self.edit(rank, |leaf, index, bytes| *bytes -= leaf.remove(index..index + 1));
+    }
+
+    /// Removes and frees `count` elements from `rank` on, which must exist. For a few leaves' worth of elements,
+    /// this is faster than `remove_range`.
+    pub(crate) fn remove_few(&mut self, rank: usize, mut count: usize) {
+        while count > 0 {
+            self.edit(rank, |leaf, index, bytes| {
+                let end = leaf.len().min(index + count);
+                assert!(index < end, "an element is at its rank");
+                *bytes -= leaf.remove(index..end);
+                count -= end - index;
+            });
+        }
     }
 
     /// Replaces the element at `rank`, which must exist. The new element must have the same place in the

@@ -2,7 +2,7 @@
 //! only on the contents, so replicas agree on everything that follows from it: memory use, and how a scan is
 //! paged.
 
-use super::{COLLECTION_BYTES, Collection, Contents, Typed};
+use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -57,8 +57,10 @@ pub(crate) trait TreeForm: Clone + Debug + Sized {
     fn value(rows: Vec<Self::Row<'_>>) -> Value;
     /// As [`Contents::encoding`].
     fn encoding(of: &Form<Self>, limits: &Encodings) -> &'static str;
-    /// See `Contents::load_part`.
-    fn load_part(of: &mut Form<Self>, part: Value, order: MemberOrder) -> Result<(), BadChunk>;
+    /// See `Contents::load_part`. Sets keep the default, because `SetValue` loads their parts.
+    fn load_part(_of: &mut Form<Self>, _part: Value, _order: MemberOrder) -> Result<(), BadChunk> {
+        Err(OTHER_TYPE)
+    }
 }
 
 impl<T> Default for Form<T> {
@@ -105,10 +107,7 @@ impl<T: TreeForm> Form<T> {
     }
 }
 
-impl<T: TreeForm> Contents for Form<T>
-where
-    Self: Typed,
-{
+impl<T: TreeForm> Contents for Form<T> {
     fn count(&self) -> usize {
         self.count()
     }

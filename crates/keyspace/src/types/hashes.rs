@@ -11,12 +11,12 @@ use crate::journal::collections;
 use crate::packed::FieldRow;
 use crate::position::MemberOrder;
 use crate::rdb::{HashField, Value};
-use crate::tree::{BULK_MIN, Element, Tree, TreeBuilder, slot_bytes};
+use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
 use crate::view::View;
 use base::UnixMillis;
 use base::database::hashes::Indexed;
 use base::database::{Database, Expiry, Hash, Hashes, WrongType};
-use field::FieldHash;
+use field::{FieldHash, NewField};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
@@ -194,10 +194,12 @@ impl HashValue {
             self.put(row, order);
         }
         if let Form::Tree(hash) = self {
-            // The fields are encoded in their given order first, because a sort needs them all at once.
-            let mut encoded = TreeBuilder::default();
-            rows.for_each(|row| field::encode(hash.fields.hash(row.name), row, |field| encoded.push(field)));
-            hash.fields.put_all(encoded.finish().iter().collect());
+            let rest = rows.map(|FieldRow { name, value, .. }| NewField {
+                hash: hash.fields.hash(name),
+                name,
+                value,
+            });
+            hash.fields.put_all(rest.collect());
         }
         self.count() - before
     }

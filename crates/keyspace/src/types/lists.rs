@@ -1,7 +1,7 @@
 //! Lists: elements by rank.
 
 use super::form::{Form, TreeForm};
-use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
+use super::{Collection, FREED_AT_ONCE_MAX, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -214,8 +214,10 @@ impl Lists for View<'_> {
             let before = list.count();
             match list {
                 Form::Packed(packed) => _ = packed.replace::<&[u8]>(packed.span::<&[u8]>(from, count), &[]),
-                // Removing a single element is much cheaper than splitting and joining the tree.
-                Form::Tree(tree) if count == 1 && from < before => tree.remove(from),
+                // Removing a few elements is much cheaper than splitting and joining the tree.
+                Form::Tree(tree) if count <= FREED_AT_ONCE_MAX => {
+                    tree.remove_few(from, count.min(before.saturating_sub(from)))
+                }
                 Form::Tree(tree) => {
                     let removed = tree.remove_range(from, count);
                     Form::Tree(Box::new(removed)).into_collection().release(lazy_free);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// A scan returns a collection of up to this many elements in one step, whatever its COUNT. Redis does so for
 /// listpacks, and applications rely on it.
-const SCANNED_AT_ONCE_MAX: usize = if cfg!(test) { 8 } else { 128 };
+pub(super) const SCANNED_AT_ONCE_MAX: usize = if cfg!(test) { 8 } else { 128 };
 /// A collection with a longer name is scanned in pages, because Redis wouldn't store it as a listpack, and
 /// applications rely on the paging.
 const SCANNED_AT_ONCE_NAME_BYTES_MAX: usize = 64;
@@ -49,11 +49,35 @@ impl<'a, H: Named> Entry<'a, H> {
     fn compare_to(self, hash: u64, name: &[u8]) -> Ordering {
         self.key().cmp(&hash).then_with(|| self.name().cmp(name))
     }
+}
+
+/// An element that a write of many elements sorts before it stores them.
+pub(crate) trait NewElement<H>: Sized {
+    /// The hash of the element's name.
+    fn hash(&self) -> u64;
+    /// The element's name.
+    fn own_name(&self) -> &[u8];
+    /// Lends the encoded element to `store`.
+    fn encode(&self, store: impl FnOnce(Entry<'_, H>));
 
     /// Compares two elements in the order of a tree.
     #[inline]
-    fn compare(&self, other: &Self) -> Ordering {
-        self.key().cmp(&other.key()).then_with(|| self.name().cmp(other.name()))
+    fn compare(&self, other: &impl NewElement<H>) -> Ordering {
+        self.hash().cmp(&other.hash()).then_with(|| self.own_name().cmp(other.own_name()))
+    }
+}
+
+impl<H: Named> NewElement<H> for Entry<'_, H> {
+    fn hash(&self) -> u64 {
+        self.key()
+    }
+
+    fn own_name(&self) -> &[u8] {
+        self.name()
+    }
+
+    fn encode(&self, store: impl FnOnce(Entry<'_, H>)) {
+        store(*self);
     }
 }
 
@@ -98,6 +122,11 @@ impl<H: Named> Seeker<'_, H> {
 impl<H: Named> Members<H> {
     pub(crate) fn new(order: MemberOrder) -> Self {
         Self { tree: PackedTree::default(), order }
+    }
+
+    /// The elements of a tree that is in this order.
+    pub(crate) fn of_ordered(tree: PackedTree<H>, order: MemberOrder) -> Self {
+        Self { tree, order }
     }
 
     /// The elements, in order.
@@ -164,10 +193,10 @@ impl<H: Named> Members<H> {
     }
 
     /// Like `put` for each of `elements` in turn.
-    pub(crate) fn put_all(&mut self, mut elements: Vec<Entry<'_, H>>) {
+    pub(crate) fn put_all(&mut self, mut elements: Vec<impl NewElement<H>>) {
         // The sort is stable, so the last element with a name wins. It also merges sorted runs in linear
         // time.
-        elements.sort_by(Entry::compare);
+        elements.sort_by(|a, b| a.compare(b));
         elements.dedup_by(|later, kept| {
             let is_same = later.compare(kept).is_eq();
             if is_same {
@@ -176,28 +205,12 @@ impl<H: Named> Members<H> {
             is_same
         });
         if self.tree.last().zip(elements.first()).is_none_or(|(last, first)| last.compare(first).is_lt()) {
-            self.tree.append(elements.into_iter().collect());
+            self.tree.append(merge(&PackedTree::default(), &elements));
         } else if self.prefers_pass(elements.len()) {
-            self.tree = self.merged_with(elements);
+            self.tree = merge(&self.tree, &elements);
         } else {
-            elements.into_iter().for_each(|element| _ = self.put(element, |_| ()));
+            elements.iter().for_each(|element| element.encode(|entry| _ = self.put(entry, |_| ())));
         }
-    }
-
-    /// Merges the tree's elements with the sorted `new` elements. A new element replaces an old element of
-    /// the same name.
-    fn merged_with(&self, new: Vec<Entry<'_, H>>) -> PackedTree<H> {
-        let mut merged = TreeBuilder::default();
-        let mut old = self.tree.iter().peekable();
-        for element in new {
-            while let Some(before) = old.next_if(|old| old.compare(&element).is_lt()) {
-                merged.push(before);
-            }
-            old.next_if(|old| old.compare(&element).is_eq());
-            merged.push(element);
-        }
-        old.for_each(|element| merged.push(element));
-        merged.finish()
     }
 
     /// Adds an element. Returns false if an element with that name exists.
@@ -234,23 +247,13 @@ impl<H: Named> Members<H> {
 
     /// Visits about `limit` elements from `cursor` on, and returns the next cursor. Elements that share a
     /// cursor value are visited together.
-    pub(crate) fn scan(&self, cursor: u64, limit: usize, mut visit: impl FnMut(Entry<'_, H>)) -> Option<u64> {
-        let from = cursor.saturating_mul(1 << DROPPED_BITS);
+    pub(crate) fn scan(&self, cursor: u64, limit: usize, visit: impl FnMut(Entry<'_, H>)) -> Option<u64> {
+        let from = first_hash_of(cursor);
         let start = self.tree.search(from, |element| element.key() < from);
         let is_small = self.tree.len() <= SCANNED_AT_ONCE_MAX
             && self.tree.iter().all(|element| element.name().len() <= SCANNED_AT_ONCE_NAME_BYTES_MAX);
-        let mut left = if is_small { usize::MAX } else { limit.max(1) };
-        let mut last = None;
-        for element in self.tree.iter_from(start) {
-            let place = (element.key() >> DROPPED_BITS) / CURSOR_STEP * CURSOR_STEP;
-            if left == 0 && last != Some(place) {
-                return Some(place);
-            }
-            visit(element);
-            left = left.saturating_sub(1);
-            last = Some(place);
-        }
-        None
+        let limit = if is_small { usize::MAX } else { limit };
+        scan_page(self.tree.iter_from(start), limit, |element| element.key(), visit)
     }
 
     /// See `PackedTree::relocate`.
@@ -280,4 +283,47 @@ impl<H: Named> Members<H> {
             );
         }
     }
+}
+
+/// Merges a tree's elements with the sorted `new` elements. A new element replaces an old element of the same
+/// name.
+fn merge<H: Named>(old: &PackedTree<H>, new: &[impl NewElement<H>]) -> PackedTree<H> {
+    let (mut merged, mut old) = (TreeBuilder::default(), old.iter().peekable());
+    for element in new {
+        while let Some(before) = old.next_if(|old| old.compare(element).is_lt()) {
+            merged.push(before);
+        }
+        old.next_if(|old| old.compare(element).is_eq());
+        element.encode(|entry| merged.push(entry));
+    }
+    old.for_each(|element| merged.push(element));
+    merged.finish()
+}
+
+/// The hash at which a scan from `cursor` begins.
+pub(super) fn first_hash_of(cursor: u64) -> u64 {
+    cursor.saturating_mul(1 << DROPPED_BITS)
+}
+
+/// Visits about `limit` of these elements, which are in the order of their hashes, and returns the next cursor.
+pub(super) fn scan_page<E>(
+    elements: impl Iterator<Item = E>,
+    limit: usize,
+    hash_of: impl Fn(&E) -> u64,
+    mut visit: impl FnMut(E),
+) -> Option<u64> {
+    let (mut left, mut last) = (limit.max(1), None);
+    for element in elements {
+        // Only the last element of a page and its successors need a hash.
+        if left <= 1 {
+            let place = (hash_of(&element) >> DROPPED_BITS) / CURSOR_STEP * CURSOR_STEP;
+            if left == 0 && last != Some(place) {
+                return Some(place);
+            }
+            last = Some(place);
+        }
+        visit(element);
+        left = left.saturating_sub(1);
+    }
+    None
 }

@@ -1,117 +1,157 @@
-//! Sets: members in the order of their keyed hash.
+//! Sets: members in the order of their keyed hash. A set of a few hundred integers stores them in binary, and
+//! any other set stores strings. The form depends only on the members, and no reply shows it.
 
 use super::form::{Form, TreeForm};
-use super::members::{Members, Named};
-use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
+use super::members::Members;
+use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::{Command, collections};
+use crate::part::{Budget, Cursor};
 use crate::position::MemberOrder;
-use crate::rdb::{self, Value};
-use crate::tree::{BULK_MIN, Entry, Head};
+use crate::rdb::Value;
 use crate::view::View;
 use base::database::sets::SetOperation;
 use base::database::{Database, Set, Sets, WrongType};
+use integers::{COUNTS, IntegerSet};
+use resp::number::parse_integer;
 use siphasher::sip::SipHasher13;
+use std::cmp::Reverse;
+use strings::{SetTree, StringSet};
 
-/// The head of a set's member: the member's hash.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct MemberHash(u64);
-
-impl Head for MemberHash {
-    type Key = u64;
-
-    fn key(self) -> u64 {
-        self.0
-    }
-}
-
-impl Named for MemberHash {}
-
-/// The tree form of a set.
-#[derive(Clone, Debug)]
-pub(crate) struct SetTree(pub(super) Members<MemberHash>);
+/// Sets that store integers in binary.
+mod integers;
+/// Sets that store strings.
+mod strings;
 
 /// A set.
-pub(crate) type SetValue = Form<SetTree>;
+#[derive(Clone, Debug)]
+pub(crate) enum SetValue {
+    Strings(StringSet),
+    Integers(Box<IntegerSet>),
+}
 
-impl SetTree {
-    fn member<'a>(&self, bytes: &'a [u8]) -> Entry<'a, MemberHash> {
-        Entry::new(MemberHash(self.0.hash(bytes)), bytes)
-    }
-
-    /// Computes a union, an intersection or a difference by merging the sets in hash order. The result shares
-    /// long members with the inputs. A union also shares the unchanged nodes of the largest set.
-    fn combine(operation: SetOperation, mut sets: Vec<Self>, order: MemberOrder) -> Self {
-        if operation != SetOperation::Difference {
-            sets.sort_by_key(Self::len);
-        }
-        if operation == SetOperation::Union {
-            let mut union = sets.pop().unwrap_or_else(|| Self::empty(order));
-            let mut pending = Vec::new();
-            for set in &sets {
-                pending.extend(set.0.tree().iter());
-                // Merge early, so that memory stays proportional to the result even if a key is given many
-                // times.
-                if pending.len() >= union.len() {
-                    union.0.put_all(std::mem::take(&mut pending));
-                }
-            }
-            union.0.put_all(pending);
-            return union;
-        }
-        let mut result = Self::empty(order);
-        if let Some((first, others)) = sets.split_first() {
-            let mut kept: Vec<_> = first.0.tree().iter().collect();
-            let is_wanted = operation == SetOperation::Intersection;
-            for mut seeker in others.iter().map(|set| set.0.seeker()) {
-                kept.retain(|member| seeker.contains(member.key(), member.bytes) == is_wanted);
-            }
-            result.0.put_all(kept);
-        }
-        result
+impl Default for SetValue {
+    fn default() -> Self {
+        SetValue::Strings(StringSet::default())
     }
 }
 
 impl SetValue {
-    /// Adds a member. Returns false if it already exists.
-    fn add(&mut self, member: &[u8], order: MemberOrder) -> bool {
-        if let Form::Packed(packed) = self {
-            let Err(place) = packed.locate::<&[u8]>(order, member) else { return false };
-            if packed.replace(place, &[member]) {
-                return true;
-            }
+    fn as_set(&self) -> &dyn Set {
+        match self {
+            SetValue::Strings(set) => set,
+            SetValue::Integers(set) => &**set,
         }
-        let set = self.promote(order);
-        let member = set.member(member);
-        set.0.add(member)
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            SetValue::Strings(set) => set.count(),
+            SetValue::Integers(set) => set.len(),
+        }
     }
 
     /// Adds members, and returns the number of new ones.
     fn add_all(&mut self, members: &[impl AsRef<[u8]>], order: MemberOrder) -> usize {
-        let before = self.count();
-        for (at, member) in members.iter().enumerate() {
-            if let Form::Tree(set) = self
-                && members.len() - at >= BULK_MIN
-            {
-                let rest = members[at..].iter().map(|member| set.member(member.as_ref())).collect();
-                set.0.put_all(rest);
-                break;
-            }
-            self.add(member.as_ref(), order);
+        let (before, mut rest) = (self.len(), members);
+        if before == 0
+            && let Some(set) = IntegerSet::of(members, order)
+        {
+            *self = SetValue::Integers(set);
+            return self.len();
         }
-        self.count() - before
+        while let (SetValue::Integers(set), [member, more @ ..]) = (&mut *self, rest) {
+            if set.try_add(member.as_ref()) {
+                rest = more
+            } else {
+                *self = SetValue::Strings(set.to_strings())
+            }
+        }
+        if let SetValue::Strings(set) = self {
+            set.add_all(rest, order);
+            if before < *COUNTS.start() {
+                self.pack_integers(order);
+            }
+        }
+        self.len() - before
     }
 
-    fn remove(&mut self, member: &[u8]) -> bool {
+    /// Removes members, and returns the number of those that existed.
+    fn remove_all(&mut self, members: &[&[u8]], order: MemberOrder) -> usize {
+        let before = self.len();
         match self {
-            Form::Packed(packed) => {
-                let found = packed.find_name::<&[u8]>(member).map(|(span, _)| span);
-                found.is_some_and(|span| packed.replace::<&[u8]>(span, &[]))
+            SetValue::Integers(set) => {
+                members.iter().for_each(|member| set.remove(member));
+                if set.len() < *COUNTS.start() {
+                    *self = SetValue::Strings(set.to_strings());
+                }
             }
-            Form::Tree(set) => set.0.remove(member, |_| ()).is_some(),
+            SetValue::Strings(set) => {
+                let mut may_fit = before > *COUNTS.end();
+                for member in members {
+                    may_fit |= set.remove(member) && parse_integer(member).is_none();
+                }
+                if may_fit {
+                    self.pack_integers(order);
+                }
+            }
         }
+        before - self.len()
+    }
+
+    /// Switches to the binary form if the members fit that form. The test may read hundreds of members, so only
+    /// a write that can change the test's result calls this function.
+    fn pack_integers(&mut self, order: MemberOrder) {
+        if let SetValue::Strings(set) = self
+            && let Some(integers) = IntegerSet::of_ordered(set.count(), || set.rows(), order)
+        {
+            *self = SetValue::Integers(integers);
+        }
+    }
+
+    /// The members in a tree, which shares its nodes with the set if the set is a tree.
+    fn to_tree(&self, order: MemberOrder) -> SetTree {
+        if let SetValue::Strings(Form::Tree(set)) = self {
+            return (**set).clone();
+        }
+        SetTree::of_ordered(self.as_set(), order)
+    }
+
+    /// Computes a union, an intersection or a difference by merging the sets in hash order. The result shares
+    /// long members with the inputs. A union also shares the unchanged nodes of the largest set.
+    fn combine(operation: SetOperation, mut sets: Vec<&Self>, order: MemberOrder) -> Self {
+        match operation {
+            SetOperation::Union => sets.sort_by_key(|set| Reverse(set.len())),
+            SetOperation::Intersection => sets.sort_by_key(|set| set.len()),
+            SetOperation::Difference => {}
+        }
+        let Some((first, others)) = sets.split_first() else { return Self::default() };
+        let mut tree = first.to_tree(order);
+        if operation == SetOperation::Union {
+            let (mut pending, mut pending_len) = (Vec::new(), 0);
+            for (index, set) in others.iter().enumerate() {
+                pending.push(set.to_tree(order));
+                pending_len += set.len();
+                // Merge early, so that memory stays proportional to the result even if a key is given many
+                // times.
+                if pending_len >= tree.len() || index + 1 == others.len() {
+                    tree.0.put_all(pending.iter().flat_map(|set| set.0.tree().iter()).collect());
+                    (pending, pending_len) = (Vec::new(), 0);
+                }
+            }
+        } else {
+            let is_wanted = operation == SetOperation::Intersection;
+            let mut kept: Vec<_> = tree.0.tree().iter().collect();
+            for mut contains in others.iter().map(|set| set.as_set().seeker()) {
+                kept.retain(|member| contains(Some(member.key()), member.bytes) == is_wanted);
+            }
+            tree = SetTree(Members::of_ordered(kept.into_iter().collect(), order));
+        }
+        let mut result = SetValue::Strings(Form::Tree(Box::new(tree)));
+        result.pack_integers(order);
+        result
     }
 }
 
@@ -129,117 +169,91 @@ impl Typed for SetValue {
     }
 }
 
-impl TreeForm for SetTree {
-    type Row<'a> = &'a [u8];
-
-    fn empty(order: MemberOrder) -> Self {
-        Self(Members::new(order))
+impl Contents for SetValue {
+    fn count(&self) -> usize {
+        self.len()
     }
 
-    fn len(&self) -> usize {
-        self.0.tree().len()
-    }
-
-    fn bytes(&self) -> u64 {
-        self.0.tree().bytes()
-    }
-
-    fn rows_from(&self, rank: usize) -> impl Iterator<Item = &[u8]> {
-        self.0.tree().iter_from(rank).map(Entry::name)
-    }
-
-    fn push(&mut self, row: &[u8]) {
-        let member = self.member(row);
-        self.0.add(member);
-    }
-
-    fn relocate(&mut self, range: MovedRange) {
-        self.0.relocate(range);
-    }
-
-    fn free_some(&mut self, limit: usize) -> bool {
-        self.0.free_some(limit)
-    }
-
-    fn check(&self) {
-        self.0.check();
-    }
-
-    fn are_ordered(order: MemberOrder, left: &[u8], right: &[u8]) -> bool {
-        (order.of(left), left) < (order.of(right), right)
-    }
-
-    fn row_bytes(row: &[u8]) -> usize {
-        row.len()
-    }
-
-    fn digest(row: &[u8], hasher: &mut SipHasher13) {
-        digest_bytes(hasher, row);
-    }
-
-    fn value(rows: Vec<&[u8]>) -> Value {
-        Value::Set(rows.into_iter().map(<[u8]>::to_vec).collect())
-    }
-
-    fn encoding(of: &SetValue, limits: &Encodings) -> &'static str {
-        let count = of.count();
-        if count <= limits.set_intset_entries && of.rows().all(|member| rdb::integer(member).is_some()) {
-            "intset"
-        } else if limits.set.fits(count, of.rows()) {
-            "listpack"
-        } else {
-            "hashtable"
+    fn cost(&self) -> u64 {
+        match self {
+            SetValue::Strings(set) => set.cost(),
+            SetValue::Integers(set) => size_of::<Option<Collection>>() as u64 + set.heap_bytes(),
         }
     }
 
-    fn load_part(of: &mut SetValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
+    fn normalize(&mut self) {
+        if let SetValue::Strings(set) = self {
+            set.normalize();
+        }
+    }
+
+    fn encoding(&self, limits: &Encodings) -> &'static str {
+        match self {
+            SetValue::Strings(set) => set.encoding(limits),
+            SetValue::Integers(set) if set.len() <= limits.set_intset_entries => "intset",
+            SetValue::Integers(set) => set.to_strings().encoding(limits),
+        }
+    }
+
+    fn digest(&self, hasher: &mut SipHasher13) {
+        match self {
+            SetValue::Strings(set) => set.digest(hasher),
+            SetValue::Integers(set) => set.members_from(0).for_each(|member| digest_bytes(hasher, &member)),
+        }
+    }
+
+    fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>) {
+        match self {
+            SetValue::Strings(set) => set.part(cursor, budget_bytes),
+            SetValue::Integers(set) => {
+                let mut budget = Budget::new(budget_bytes);
+                let members = set.members_from(cursor.rank).take_while(|member| budget.take(member.len()));
+                let part: Vec<_> = members.map(|member| member.to_vec()).collect();
+                let rank = cursor.rank + part.len();
+                (Value::Set(part), (rank < set.len()).then_some(Cursor { rank, ..cursor }))
+            }
+        }
+    }
+
+    fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
         let Value::Set(members) = part else { return Err(OTHER_TYPE) };
-        if of.add_all(&members, order) < members.len() {
+        if self.add_all(&members, order) < members.len() {
             return Err(BadChunk("a duplicate member"));
         }
         Ok(())
     }
-}
 
-impl Set for SetValue {
-    fn len(&self) -> usize {
-        self.count()
-    }
-
-    fn contains(&self, member: &[u8]) -> bool {
-        match self {
-            Form::Packed(packed) => packed.find_name::<&[u8]>(member).is_some(),
-            Form::Tree(set) => set.0.get(member).is_some(),
+    fn relocate(&mut self, range: MovedRange) {
+        if let SetValue::Strings(set) = self {
+            set.relocate(range);
         }
     }
 
-    fn get(&self, index: usize) -> Option<&[u8]> {
-        self.rows_from(index).next()
-    }
-
-    fn walk(&self, visit: &mut dyn FnMut(&[u8]) -> bool) {
-        let _ = self.rows().all(visit);
-    }
-
-    fn members(&self) -> Vec<&[u8]> {
-        self.rows().collect()
-    }
-
-    fn scan(&self, cursor: u64, limit: usize, visit: &mut dyn FnMut(&[u8])) -> Option<u64> {
+    fn free_some(&mut self, limit: usize) -> bool {
         match self {
-            // Return everything in one step and ignore the cursor, which may date from the tree form.
-            Form::Packed(_) => {
-                self.rows().for_each(visit);
-                None
+            SetValue::Strings(set) => set.free_some(limit),
+            SetValue::Integers(_) => {
+                *self = Self::default();
+                false
             }
-            Form::Tree(set) => set.0.scan(cursor, limit, |member| visit(member.name())),
+        }
+    }
+
+    fn check(&self, order: MemberOrder) {
+        match self {
+            SetValue::Strings(set) => {
+                set.check(order);
+                let integers = IntegerSet::of_ordered(set.count(), || set.rows(), order);
+                base::invariant!("a set of integers is stored in binary", integers.is_none());
+            }
+            SetValue::Integers(set) => set.check(),
         }
     }
 }
 
 impl Sets for View<'_> {
     fn set(&self, key: &[u8]) -> Result<Option<&dyn Set>, WrongType> {
-        Ok(self.typed::<SetValue>(key)?.map(|set| set as &dyn Set))
+        Ok(self.typed::<SetValue>(key)?.map(SetValue::as_set))
     }
 
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
@@ -258,18 +272,16 @@ impl Sets for View<'_> {
         sources: &[&[u8]],
     ) -> Option<(usize, bool)> {
         let order = self.keyspace().placement.members();
-        let tree_of = |key: &&[u8]| {
-            let mut set = self.typed::<SetValue>(key).ok()?.cloned().unwrap_or_default();
-            Some(set.promote(order).clone())
-        };
-        let result = SetTree::combine(operation, sources.iter().map(tree_of).collect::<Option<_>>()?, order);
+        let missing = SetValue::default();
+        let set_of = |key: &&[u8]| Some(self.typed::<SetValue>(key).ok()?.unwrap_or(&missing));
+        let result = SetValue::combine(operation, sources.iter().map(set_of).collect::<Option<_>>()?, order);
         let count = result.len();
         let translation = self.translate(|view| collections::set_store(view, target, operation, sources));
         // The target may also be a source, so the journal must not make a Redis replica delete it first.
         let journal = self.keyspace_mut().journal.take_if(|_| count > 0);
         let existed = self.remove(target);
         let (position, mut change) = self.change(target);
-        change.put_collection(position, target, Form::Tree(Box::new(result)).into_collection(), None);
+        change.put_collection(position, target, result.into_collection(), None);
         if journal.is_some() {
             self.keyspace_mut().journal = journal;
             self.record(target, translation);
@@ -279,10 +291,13 @@ impl Sets for View<'_> {
 
     fn set_remove(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
         let translate = |_: &Self| Command::variadic(&[b"SREM", key], members);
-        let removed = self.edit(key, false, translate, |set: &mut SetValue, _, _| {
-            let gone = members.iter().filter(|member| set.remove(member)).count();
+        let removed = self.edit(key, false, translate, |set: &mut SetValue, order, _| {
+            let gone = set.remove_all(members, order);
             (gone, gone > 0)
         })?;
         Ok(removed.unwrap_or(0))
     }
 }
+
+#[cfg(test)]
+mod tests;

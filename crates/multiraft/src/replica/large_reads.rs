@@ -102,7 +102,7 @@ fn size_at(machine: &mut StateMachine, command: &Invocation<'_>, key: &[u8]) -> 
     let (time, is_cold) = (machine.time(), work::may_walk(spec) && machine.is_cold_command(command));
     // A view would create the database.
     let db = machine.keyspace_mut().filter(|it| it.len(database) > 0)?.database(database, time);
-    let bytes = db.key_info(key)?.memory_bytes;
+    let bytes = db.key_info(key)?.unpacked_bytes;
     let (bytes, range_keys) = match work::may_walk(spec) {
         true if is_cold => (bytes, 0),
         true => (work::walked_bytes(spec, args, &db), 0),

@@ -48,7 +48,7 @@ impl StateMachine {
                 }
             });
             let sizes = listing.keys[listed..].iter().filter_map(|key| view.key_info(key));
-            bytes += sizes.map(|info| info.memory_bytes).sum::<u64>();
+            bytes += sizes.map(|info| info.unpacked_bytes).sum::<u64>();
         }
         if base::bug!(self.bugs().pages_miss_undecided_keys) {
             return Some(listing);

@@ -191,7 +191,7 @@ impl ReadSet {
             put_varint(&mut to, maybe(content.first_expiry));
             match &content.value {
                 Some(Value::Shared(shared)) => {
-                    bytes += shared.memory_bytes();
+                    bytes += shared.unpacked_bytes();
                     if bytes > WORKSPACE_BYTES_MAX {
                         return None;
                     }

@@ -120,7 +120,7 @@ impl RecordingView<'_> {
 
     /// Serializes a key's value and expiry, for a move or copy to another shard.
     fn serialize(&mut self, key: &[u8]) -> (Vec<u8>, Option<UnixMillis>) {
-        let bytes = self.view.key_info(key).map_or(0, |info| info.memory_bytes);
+        let bytes = self.view.key_info(key).map_or(0, |info| info.unpacked_bytes);
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         // Serializing copies the value, which is work under a memory cap.
         let is_overdraft = self.layout.allowance.is_some_and(|allowance| bytes > allowance.work_bytes);

@@ -4,6 +4,7 @@ use super::{Model, Value};
 use base::UnixMillis;
 use base::database::hashes::{Hash, Hashes, Indexed};
 use base::database::lists::{List, Lists};
+use base::database::sets::Member;
 use base::database::sets::{Set, Sets};
 use base::database::sorted_sets::{SortedSet, SortedSets};
 use base::database::streams::{
@@ -138,8 +139,8 @@ impl Set for SetValue {
         self.0.contains(member)
     }
 
-    fn get(&self, index: usize) -> Option<&[u8]> {
-        self.0.iter().nth(index).map(|member| &member[..])
+    fn get(&self, index: usize) -> Option<Member<'_>> {
+        self.0.iter().nth(index).map(|member| Member::Stored(member))
     }
 
     fn walk(&self, visit: &mut dyn FnMut(&[u8]) -> bool) {

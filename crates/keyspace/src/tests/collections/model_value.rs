@@ -131,7 +131,7 @@ fn compare_set(view: &View<'_>, key: &[u8], model: &BTreeSet<Vec<u8>>) {
     assert!(!set.contains(b"no member"));
     let mut seen = Vec::new();
     set.walk(&mut |member| {
-        assert_eq!(set.get(seen.len()), Some(member));
+        assert_eq!(set.get(seen.len()).as_deref(), Some(member));
         seen.push(member.to_vec());
         true
     });

@@ -48,7 +48,7 @@ fn a_packed_tree_matches_a_vector_and_clones_are_isolated() {
         for _ in 0..30 {
             let copy = (rng.below(3) == 0).then(|| (tree.clone(), model.clone()));
             let (operation, place) = (rng.below(5), rng.below(3));
-            for _ in 0..if operation == 4 { 1 } else { rng.below(200) } {
+            for _ in 0..if operation == 4 { 3 } else { rng.below(200) } {
                 let rank = [0, model.len(), rng.below(model.len() as u64 + 1) as usize][place as usize];
                 let ((head, bytes), existing) = (element(rng, seed % 5), model.len().checked_sub(1));
                 match (operation, existing.map(|last| rank.min(last))) {
@@ -63,7 +63,10 @@ fn a_packed_tree_matches_a_vector_and_clones_are_isolated() {
                     (4, Some(rank)) => {
                         let end = model.len().min(rank + rng.below(300) as usize);
                         let removed = Model::from_iter(model.drain(rank..end));
-                        assert_matches(&tree.remove_range(rank, removed.len()), &removed);
+                        match rng.below(2) {
+                            0 => tree.remove_few(rank, removed.len()),
+                            _ => assert_matches(&tree.remove_range(rank, removed.len()), &removed),
+                        }
                         tree.relocate(MovedRange::ALL);
                     }
                     _ => {

@@ -9,7 +9,7 @@
 
 use crate::packed::FieldRow;
 use crate::tree::{Entry, Head, INLINE_BYTES_MAX};
-use crate::types::members::Named;
+use crate::types::members::{Named, NewElement};
 use base::UnixMillis;
 use std::sync::Arc;
 
@@ -41,6 +41,27 @@ impl<'a> Entry<'a, FieldHash> {
     #[inline]
     pub(super) fn row(self) -> FieldRow<'a> {
         decode(self.bytes)
+    }
+}
+
+/// A field without a TTL that is about to be stored.
+pub(super) struct NewField<'a> {
+    pub(super) hash: u64,
+    pub(super) name: &'a [u8],
+    pub(super) value: &'a [u8],
+}
+
+impl NewElement<FieldHash> for NewField<'_> {
+    fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    fn own_name(&self) -> &[u8] {
+        self.name
+    }
+
+    fn encode(&self, store: impl FnOnce(Entry<'_, FieldHash>)) {
+        encode(self.hash, FieldRow { name: self.name, value: self.value, until: None }, store);
     }
 }
 

@@ -433,7 +433,8 @@ impl<L: Leaf> BTree<L> {
         of(self).intersection(&of(other)).count()
     }
 
-    /// The memory that the allocator gives to the nodes, if `of_leaf` returns that of a leaf's own allocations.
+    /// The memory that the allocator gives to the nodes, if `of_leaf` returns that of a leaf's own
+    /// allocations.
     pub(super) fn allocated_bytes(&self, of_leaf: fn(&L) -> usize) -> usize {
         use super::packed_leaf::size_class;
         fn below<L: Leaf>(child: &Child<L>, of_leaf: fn(&L) -> usize) -> usize {

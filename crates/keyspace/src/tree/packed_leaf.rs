@@ -31,7 +31,7 @@ const COUNTS_BYTES: usize = 2 * size_of::<usize>();
 const LONG: u16 = 1 << 15;
 /// Lazy freeing counts this many bytes of a leaf as one element, so that its budget frees no less memory for
 /// short elements than for others.
-const FREED_ELEMENT_BYTES: usize = 16;
+const FREED_ELEMENT_BYTES: usize = 32;
 
 /// The part of an element that has a fixed size.
 pub(crate) trait Head: Copy + Debug + 'static {
@@ -376,7 +376,7 @@ impl<H: Head> Leaf for PackedLeaf<H> {
     }
 
     fn freed_count(&self) -> usize {
-        self.size().div_ceil(FREED_ELEMENT_BYTES)
+        self.size().div_ceil(FREED_ELEMENT_BYTES).max(self.long.len())
     }
 }
 

@@ -24,8 +24,8 @@ impl<H: Head> PackedTree<H> {
         self.edit(rank, |leaf, index, bytes| *bytes -= leaf.remove(index..index + 1));
     }
 
-    /// Removes and frees `count` elements from `rank` on, which must exist. For a few leaves' worth of elements,
-    /// this is faster than `remove_range`.
+    /// Removes and frees `count` elements from `rank` on, which must exist. For a few leaves' worth of
+    /// elements, this is faster than `remove_range`.
     pub(crate) fn remove_few(&mut self, rank: usize, mut count: usize) {
         while count > 0 {
             self.edit(rank, |leaf, index, bytes| {

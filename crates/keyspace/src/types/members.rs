@@ -305,7 +305,8 @@ pub(super) fn first_hash_of(cursor: u64) -> u64 {
     cursor.saturating_mul(1 << DROPPED_BITS)
 }
 
-/// Visits about `limit` of these elements, which are in the order of their hashes, and returns the next cursor.
+/// Visits about `limit` of these elements, which are in the order of their hashes, and returns the next
+/// cursor.
 pub(super) fn scan_page<E>(
     elements: impl Iterator<Item = E>,
     limit: usize,

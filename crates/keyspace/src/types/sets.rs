@@ -101,8 +101,8 @@ impl SetValue {
         before - self.len()
     }
 
-    /// Switches to the binary form if the members fit that form. The test may read hundreds of members, so only
-    /// a write that can change the test's result calls this function.
+    /// Switches to the binary form if the members fit that form. The test may read hundreds of members, so
+    /// only a write that can change the test's result calls this function.
     fn pack_integers(&mut self, order: MemberOrder) {
         if let SetValue::Strings(set) = self
             && let Some(integers) = IntegerSet::of_ordered(set.count(), || set.rows(), order)

@@ -152,8 +152,8 @@ impl IntegerSet {
         }
     }
 
-    /// The number of members that sort before a name with this hash. Hashes are spread evenly, so interpolation
-    /// finds the place after about four probes.
+    /// The number of members that sort before a name with this hash. Hashes are spread evenly, so
+    /// interpolation finds the place after about four probes.
     fn count_before(&self, hash: u64, name: &[u8]) -> usize {
         let (mut low, mut high, mut low_hash, mut high_hash) = (0, self.len(), 0, u64::MAX >> 1);
         let mut probes = 0;

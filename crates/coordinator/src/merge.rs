@@ -53,8 +53,7 @@ pub fn reply_of_parts(
             writer.bulk_or_null(chosen.map(|key| &key[..]));
         }
         id::KEYS => {
-            let keys: Vec<Vec<u8>> =
-                parts.iter().flat_map(|(_, part)| part.keys.iter().map(|key| key.to_vec())).collect();
+            let keys = Vec::from_iter(parts.iter().flat_map(|(_, part)| &part.keys));
             scatter::reply_keys(writer, &keys);
         }
         _ => writer.count(parts.iter().map(|(_, part)| part.count).sum()),

@@ -449,6 +449,7 @@ impl<H> Run<'_, H> {
         if let Some(reason) = meter.stopped() {
             return Err(Failure::Stopped(reason));
         }
+        meter.check_heap(lua).map_err(Failure::Stopped)?;
         let (mut reply, protocol) = (Vec::new(), call.protocol);
         if !has_succeeded {
             to_script_value(lua, meter, value).map_err(Failure::Stopped)?;

@@ -198,8 +198,15 @@ impl Meter {
         self.compiling.set(self.compile_cost(bytes));
     }
 
+    /// Stops the execution if an allocation has failed. Not every such failure reaches a catcher:
+    /// `loadstring`, for example, returns the failure like a syntax error.
+    pub fn check_heap(&self, lua: &Lua<'_>) -> Result<(), StopReason> {
+        if lua.has_hit_limit() { Err(self.stop(StopReason::Memory)) } else { Ok(()) }
+    }
+
     /// Charges the script's instruction budget for one interval of the instruction hook.
     pub fn charge_interval(&self, lua: &Lua<'_>) -> Result<(), StopReason> {
+        self.check_heap(lua)?;
         if self.short_scripts {
             // An operator is charged one interval at most (see `lua_user.h`). The heap's growth bounds the
             // length of the execution's strings, so it estimates the uncharged work. The estimate has its own

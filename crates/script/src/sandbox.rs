@@ -2,8 +2,8 @@
 //!
 //! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. The globals are
 //! proxies too. All scripts share one proxy, whose backing table has the current `KEYS` and `ARGV`, and all
-//! functions share another. After each execution, [`Sandbox::reset`] checks that the proxies are still empty.
-//! If they aren't, the Lua state is discarded.
+//! functions share another. After each execution, [`Sandbox::reset`] checks that no proxy has had an entry.
+//! If one has, the Lua state is discarded.
 //!
 //! A script must never get a reference to a shared backing table: all executions on a Lua state share these
 //! tables, whichever user runs them.
@@ -109,9 +109,9 @@ impl Proxies {
         if is_proxy { Err(ScriptError::Text(READ_ONLY.into()).into()) } else { Ok(()) }
     }
 
-    fn are_empty(self, lua: &Lua<'_>) -> bool {
+    fn are_untouched(self, lua: &Lua<'_>) -> bool {
         let all = lua.table(self.all);
-        (1..).map_while(|at| all.at(lua, at).as_table()).all(|proxy| proxy.is_empty(lua))
+        (1..).map_while(|at| all.at(lua, at).as_table()).all(Table::is_untouched)
     }
 }
 
@@ -259,7 +259,7 @@ impl Sandbox {
     /// left a trace in it or because it is too large.
     pub fn reset(&self, lua: &mut Lua<'_>, meter: &Meter) -> Result<bool> {
         lua.limit_heap(usize::MAX);
-        if !self.proxies.are_empty(lua) {
+        if !self.proxies.are_untouched(lua) {
             return Ok(false);
         }
         self.set_variables(lua, Value::Boolean(false), Value::Boolean(false))?;

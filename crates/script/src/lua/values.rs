@@ -320,10 +320,12 @@ impl Table<'_> {
         self.note_change(lua);
     }
 
-    /// True if the table has no entries.
+    /// True if the table has no array and no keys. A removed entry leaves its key, which `next` still finds.
     #[inline]
-    pub fn is_empty(self, lua: &Lua<'_>) -> bool {
-        self.array_slot(1).is_none() && self.has_empty_hash_part() || self.pairs(lua).next().is_none()
+    pub fn is_untouched(self) -> bool {
+        // SAFETY: the table is alive, and has at least one node. The tag of a node's key is always set.
+        let has_no_key = unsafe { (*self.0).nodes_log2 == 0 && (*(*self.0).nodes).key.tag == ffi::LUA_TNIL };
+        has_no_key && self.array_slot(1).is_none()
     }
 
     /// True if the table has a single node, and the node is free. A table without a hash part is such a

@@ -281,6 +281,8 @@ fn unpack(args: &mut Arguments<'_>, limit: i64, offset: i64) -> Result<()> {
     };
     let limit = if all { i64::MAX } else { limit };
     if all {
+        // The input's length pays for the collection, even if the decoder fails at the first byte.
+        args.charge_bytes(rest.len())?;
         args.lua.collect_before(rest.len() * HEAP_BYTES_PER_INPUT_BYTE);
     }
     let mut cursor = Cursor { lua: &args.lua, meter: args.meter, left: rest };

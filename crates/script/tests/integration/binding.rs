@@ -214,3 +214,38 @@ fn a_panic_of_the_host_reaches_the_caller_and_no_script_catches_it() {
         assert_eq!(panic.expect_err(context).downcast_ref(), Some(&"the host's panic"), "{context}");
     }
 }
+
+/// `loadstring` returns its error, and `table.foreach` rewords an error that has a location in the prelude.
+#[test]
+fn no_script_outlives_a_failed_allocation() {
+    for failing in [
+        "loadstring('return {' .. ('{},'):rep(20000) .. '}')",
+        "pcall(table.foreach, {1}, coroutine.wrap(function() while true do s = s .. s end end))",
+    ] {
+        for rest in ["return 1", "while true do end"] {
+            let limits = Limits { memory_bytes: 300_000, ..call().limits };
+            let outcome = run(&mut Interpreter::new(), &format!("{failing} {rest}"), false, limits);
+            assert_eq!(outcome, Outcome::Stopped(StopReason::Memory), "{failing} {rest}");
+        }
+    }
+}
+
+/// A table remembers the keys of removed entries, and `next` accepts these keys.
+#[test]
+fn a_removed_entry_of_a_proxy_leaves_no_trace() {
+    for (change, key) in [("table.insert(bit, 1) table.remove(bit)", 1), ("table.insert(bit, 77, nil)", 77)] {
+        let probe = format!("return {{pcall(next, bit, {key})}}");
+        let mut interpreter = Interpreter::new();
+        let expected = run(&mut interpreter, &probe, false, Limits::default());
+        run(&mut interpreter, change, false, Limits::default());
+        assert_eq!(run(&mut interpreter, &probe, false, Limits::default()), expected, "{change}");
+    }
+}
+
+/// A long input starts a collection, even if its first byte is invalid.
+#[test]
+fn unpacking_pays_for_the_collection_before_it() {
+    let body = r"s = ('\193'):rep(2^20) for i = 1, 100 do pcall(cmsgpack.unpack, s) end";
+    let outcome = run(&mut Interpreter::new(), body, false, call().limits);
+    assert_eq!(outcome, Outcome::Stopped(StopReason::Instructions));
+}

@@ -114,8 +114,8 @@ def json_matches(key: str, size: int) -> list[Request]:
 
 
 def lcs(key: str, size: int) -> list[Request]:
-    """The table of LCS has four bytes for each pair of positions in the two texts."""
-    text = b"v" * math.isqrt(size // 4)
+    """The table of LCS has one bit for each pair of positions in the two texts, which may have about 11,000 bytes."""
+    text = b"v" * min(math.isqrt(size * 8), 11_000)
     return [
         Request(["MSET", key, text, sibling(key), text], OK, ["STRLEN", key], len(text)),
         Request(["LCS", key, sibling(key)], text),

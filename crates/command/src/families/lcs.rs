@@ -117,14 +117,13 @@ impl Table {
     fn new(a: &[u8], b: &[u8], meter: Meter<'_>) -> Result<Self, Error> {
         const TOO_LARGE: Error =
             Error::Other("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
-        // The limit and the charge count four bytes for each cell, as Redis needs. They decide how logs
-        // replay.
+        // The limit counts four bytes for each cell, as Redis needs. It decides how logs replay.
         let cells = (a.len() + 1).checked_mul(b.len() + 1).ok_or(TOO_LARGE)?;
         if cells > STRING_BYTES_MAX / size_of::<u32>() {
             return Err(TOO_LARGE);
         }
-        meter.charge_work(cells * size_of::<u32>())?;
-        let row_words = b.len().div_ceil(64);
+        let (row_words, masks_max) = (b.len().div_ceil(64), a.len().min(256) + 1);
+        meter.charge_work((a.len() + 1 + masks_max) * row_words * size_of::<u64>())?;
         // Each byte value of `a` gets a mask of its positions in `b`. All other values share mask 0.
         let (mut mask_of, mut count) = ([0u16; 256], 1);
         for byte in a {

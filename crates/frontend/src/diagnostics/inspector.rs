@@ -130,8 +130,11 @@ impl<'a> Inspector<'a> {
             status.nodes = self.node_statuses(meta, &status.groups, now);
             status.primary = self.raft.service().primary(self.env);
         }
+        if extent.has_any(&["memory", "sihai"]) {
+            status.available = self.available.available_status(self.env, self.raft, now);
+        }
         if extent.has_any(&["sihai"]) {
-            self.add_health(meta, now, &mut status);
+            self.add_health(meta, &mut status);
         }
         if extent == Extent::All {
             self.add_placement(meta, &mut status);
@@ -141,8 +144,7 @@ impl<'a> Inspector<'a> {
     }
 
     /// Adds the warnings and the readiness to a status that has its nodes.
-    fn add_health(&self, meta: &Catalog, now: Time, status: &mut Status) {
-        status.available = self.available.available_status(self.env, self.raft, now);
+    fn add_health(&self, meta: &Catalog, status: &mut Status) {
         status.cluster_version = meta.version();
         status.cluster_version_hold = upgrade::is_held(meta);
         status.warnings = status.nodes.iter().flat_map(NodeStatus::warnings).collect();

@@ -433,7 +433,10 @@ fn each_info_section_is_the_same_alone_and_among_all_sections() {
     let mut world =
         World::cluster_with(3, node::Config { memory_cap_bytes: Some(1 << 30), ..crate::common::config() });
     let client = world.connect(1);
-    assert_eq!(world.call(client, "SET k v"), "+OK\r\n");
+    for command in ["SET k v", "DATABASE CREATE carts MODE available", "SELECT carts", "SET k v"] {
+        assert!(!world.call(client, command).starts_with('-'), "{command}");
+    }
+    world.run_for(Duration::from_secs(5));
     let all = world.call(client, "INFO everything");
     let sections = Vec::from_iter(all.split("# ").skip(1));
     assert_eq!(sections.len(), 17);

@@ -70,7 +70,7 @@ fn only_the_command_that_is_too_large_fails_in_a_pipeline() {
     for (nodes, shards) in [(1, 1), (3, 1), (3, 4)] {
         let mut world = capped(nodes, shards);
         let client = world.connect(1);
-        let text = "v".repeat(2_000);
+        let text = "v".repeat(8_000);
         let line = format!("MSET {{t}}a {text} {{t}}b {text}; INCR n; LCS {{t}}a {{t}}b; INCR n");
         world.send(client, &pipeline(&line));
         let replies = receive(&mut world, client);

@@ -209,7 +209,7 @@ impl Memory {
     /// far as possible.
     pub fn memory_limit(&self, env: &Env) -> Option<u64> {
         let (config, maxmemory) = (env.config(), self.limits.bytes);
-        // During a rolling upgrade, a `maxmemory` below the cap replaces the limit, as in the previous release.
+        // During a rolling upgrade, a `maxmemory` above the cap is ignored, as in the previous release.
         if maxmemory == 0 || maxmemory >= config.memory_cap_bytes? && !env.supports(Feature::Grants) {
             return config.data_bytes_max();
         }

@@ -15,10 +15,17 @@ use std::time::{Duration, Instant};
 /// An election or a transfer leaves a group without a known leader for less than this time.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Whether the other nodes may lack a majority of some group without the `leaving` nodes.
-fn may_be_needed(leaving: &[&Node], before: &Report, now: &Report) -> bool {
+/// A warning that node `id` may have the only copy of a group that has been without a leader since
+/// `leaderless_since`. The warning is empty while the other nodes can elect a leader without `leaving`.
+fn advice(id: u32, leaderless_since: Instant, leaving: &[&Node], [before, now]: [&Report; 2]) -> String {
     let is_down = |node: &Node| !node.me && !node.linked && leaving.iter().all(|it| it.id != node.id);
-    before.copies_voting < 3 || before.nodes.iter().chain(&now.nodes).any(is_down)
+    let may_be_needed = before.copies_voting < 3 || before.nodes.iter().chain(&now.nodes).any(is_down);
+    if !may_be_needed && leaderless_since.elapsed() <= ELECTION_TIME_MAX {
+        return String::new();
+    }
+    format!(
+        ". Node {id} may have the only copy: keep its directory, and start it unless it has exited by itself"
+    )
 }
 
 pub(super) fn run(
@@ -79,13 +86,8 @@ pub(super) fn run(
         };
         let is_leaderless = report.groups.iter().any(|group| group.leader.is_none() && is_moving(group));
         leaderless_since = is_leaderless.then(|| leaderless_since.unwrap_or_else(Instant::now));
-        let is_stuck = |since: Instant| since.elapsed() > ELECTION_TIME_MAX || may_be_needed(&leaving, &before, &report);
-        let advice = match leaderless_since.is_some_and(is_stuck) {
-            true => {
-                format!(". Node {id} may have the only copy: keep its directory, and start it unless it has exited by itself")
-            }
-            false => String::new(),
-        };
+        let advice = leaderless_since
+            .map_or_else(String::new, |since| advice(id, since, &leaving, [&before, &report]));
         moves(&report, is_moving).map(|line| line + &advice).or_else(|| {
             // The node exits once a peer has its writes. It stays in the meta group until it is silent.
             let is_running = || {

@@ -114,7 +114,7 @@ FAMILIES = [
     Family([DataSet("one queue", QUEUE, 1, value_bytes=(50, 150))], [JOB]),
     Family([SOME_STRINGS], SERVER_CASES),
     Family([replace(SOME_STRINGS, name="16 shards", shards=16)], [DBSIZE, Case("MGET <key> <key2> <key3>")]),
-    Family([replace(SOME_STRINGS, name="5,000 clients", idle_clients=5000)], [INFO]),
+    Family([replace(SOME_STRINGS, name="3,000 clients", idle_clients=3000)], [INFO]),
     Family(
         [DataSet("1,000 users", f"ACL SETUSER <key> {USER}", 1000, operations_max=96)],
         [Case(f"ACL SETUSER <fresh> {USER}", after="ACL DELUSER <fresh>", nests=False, name="ACL SETUSER")],

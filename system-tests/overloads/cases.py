@@ -127,7 +127,7 @@ def scripts_from_many_clients(clients: int, keys: int, value_bytes: int, trial: 
 
 def lcs_behind_mset(trial: Trial) -> None:
     """The texts don't exist yet when LCS arrives, so no check at its arrival can know its size."""
-    trial.start(3, cap_bytes=160 * MIB)
+    trial.start(3, cap_bytes=128 * MIB)
     trial.send(*recipes.lcs("key", 15 * MB))
 
 

@@ -240,6 +240,8 @@ impl Blocking<'_> {
             return false;
         };
         let now = self.env.now();
+        // A probe isn't ordered behind the client's pending writes, so it could miss the client's own push.
+        let is_first = self.connections.at(connection).is_some_and(|client| client.pending() == 0);
         let ticket = self.connections.ticket(connection, groups.first().copied().filter(|_| !cross_shard));
         let Some(client) = self.connections.get(connection) else { return true };
         // A blocked client's later commands wait.
@@ -281,7 +283,7 @@ impl Blocking<'_> {
         self.blocked.periodic.extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
         if let (false, [group]) = (cross_shard, groups)
             && (self.blocked.is_likely_to_queue(invocation)
-                || self.raft.waits().expects_nothing(*group, invocation))
+                || is_first && self.raft.waits().expects_nothing(*group, invocation))
         {
             self.probe(id);
         } else {

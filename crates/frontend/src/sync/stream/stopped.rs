@@ -17,6 +17,9 @@ const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// A stopped replica that hasn't asked for this long has gone, and is no longer reported.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The limit that replaces `SILENCE_MAX` after a failed resynchronization. A replica asks again only once it
+/// has loaded its snapshot.
+const LOADING_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Stopped {
@@ -113,7 +116,7 @@ impl Exporter<'_> {
             if followers.values().any(|follower| follower.address == *address) {
                 stopped.asked_at = now;
             }
-            now.since(stopped.asked_at) < SILENCE_MAX
+            now.since(stopped.asked_at) < if stopped.has_failed { LOADING_SILENCE_MAX } else { SILENCE_MAX }
         });
     }
 

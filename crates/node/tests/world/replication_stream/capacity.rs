@@ -49,6 +49,8 @@ fn a_replica_whose_snapshot_is_outrun_by_writes_is_reported_until_it_is_online()
     let first = begin_sync(&mut world);
     (0..60).for_each(|_| _ = world.call_args(client, &["SET", "key", &"v".repeat(50_000)]));
     assert!(world.client(first).closed);
+    world.run_for(Duration::from_secs(30));
+    assert!(world.call(client, "INFO").contains("stopped"), "the replica may still be loading");
 
     let second = begin_sync(&mut world);
     world.run_for(Duration::from_secs(5));

@@ -167,8 +167,6 @@ pub struct ScanPosition {
 pub struct KeyInfo {
     /// The type.
     pub kind: Kind,
-    /// The reply of OBJECT ENCODING.
-    pub encoding: &'static str,
     /// Memory used by the key and its value in bytes, including all overhead.
     pub memory_bytes: u64,
     /// The size by which the work and the memory of reading or copying the whole value are estimated. It
@@ -206,8 +204,10 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     fn string(&self, key: &[u8]) -> Result<Option<StringRef<'_>>, WrongType>;
     /// The expiry time of `key`: `None` if the key is missing, `Some(None)` if it has no TTL.
     fn expires_at(&self, key: &[u8]) -> Option<Option<UnixMillis>>;
-    /// The metadata of `key`.
+    /// The metadata of `key`, in constant time.
     fn key_info(&self, key: &[u8]) -> Option<KeyInfo>;
+    /// The reply of OBJECT ENCODING, which may take reading hundreds of elements.
+    fn encoding(&self, key: &[u8]) -> Option<&'static str>;
     /// The number of keys.
     fn len(&self) -> u64;
     /// Whether there is no key.
@@ -240,6 +240,11 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// Overwrites part of a string in place, starting at `offset` and padding with zero bytes if needed. A
     /// missing key counts as an empty string. Keeps the TTL. Returns the new length.
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType>;
+    /// Changes bytes of a string, if `key` holds one. The effect is that of `put_string` with the edited
+    /// bytes and the old TTL, but a database may avoid copying the string.
+    fn edit_string(&mut self, key: &[u8], edit: &mut dyn FnMut(&mut [u8])) {
+        strings::edit_copy(self, key, edit);
+    }
     /// Overwrites part of a string as `splice_string` does, for a command that writes only the bits of
     /// `mask`. A CRDT database replicates those bits even if they don't change. Others skip an unchanged
     /// string.

@@ -58,6 +58,8 @@ pub mod revision;
 pub mod rng;
 /// Key-to-slot hashing.
 pub mod slot;
+/// Sorting by an integer prefix of the order.
+pub mod sort;
 /// Counts and bytes as text.
 pub mod text;
 /// Monotonic and wall-clock time, always passed in by the driver.

@@ -247,6 +247,10 @@ impl Database for View<'_> {
         self.keyspace.key_info(key)
     }
 
+    fn encoding(&self, key: &[u8]) -> Option<&'static str> {
+        self.keyspace.encoding(key)
+    }
+
     fn len(&self) -> u64 {
         self.keyspace.len()
     }

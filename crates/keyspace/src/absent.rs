@@ -173,7 +173,7 @@ impl Encode for AbsentKeys {
         for watches in [&self.young, &self.old] {
             to.u32(watches.len() as u32);
             for ((database, position), watch) in watches {
-                [database.0, position.full_hash(), watch.number].into_iter().for_each(|it| to.u64(it));
+                [database.0, position.bits(), watch.number].into_iter().for_each(|it| to.u64(it));
                 to.bool(watch.is_created);
             }
         }
@@ -189,7 +189,7 @@ impl Decode for AbsentKeys {
         }
         for watches in [&mut all.young, &mut all.old] {
             for _ in 0..from.u32()? {
-                let key = (DatabaseId(from.u64()?), Position::of_hash(from.u64()?));
+                let key = (DatabaseId(from.u64()?), Position::of_bits(from.u64()?));
                 watches.insert(key, Watch { number: from.u64()?, is_created: from.bool()? });
             }
         }

@@ -17,7 +17,7 @@ impl Entry {
         let Self { position, record } = self;
         let annotation = record.annotation();
         (!annotation.is_empty()).then(|| AnnotatedString {
-            hash: position.full_hash(),
+            hash: position.bits(),
             key: record.key(),
             value: record.value(),
             annotation,
@@ -51,9 +51,9 @@ impl Annotations for Keyspace {
         last: u64,
     ) -> Box<dyn Iterator<Item = AnnotatedString<'_>> + '_> {
         let table = self.store(database).map(|store| &self.stores[store].table);
-        let slices = table.into_iter().flat_map(move |table| table.slices_from(Position::of_hash(first)));
+        let slices = table.into_iter().flat_map(move |table| table.slices_from(Position::of_bits(first)));
         let within = slices
-            .map(move |slice| &slice[..slice.partition_point(|entry| entry.position.full_hash() <= last)])
+            .map(move |slice| &slice[..slice.partition_point(|entry| entry.position.bits() <= last)])
             .take_while(|slice| !slice.is_empty())
             .inspect(|slice| slice.iter().for_each(|entry| prefetch_record(&entry.record)));
         Box::new(within.flatten().filter_map(Entry::annotated))
@@ -73,17 +73,17 @@ impl Annotations for View<'_> {
 
 impl Annotated for View<'_> {
     fn annotated(&self, hash: u64, key: &[u8]) -> Option<AnnotatedString<'_>> {
-        self.store().table.get(Position::of_hash(hash), key)?.annotated()
+        self.store().table.get(Position::of_bits(hash), key)?.annotated()
     }
 
     fn put_annotated(&mut self, hash: u64, key: &[u8], value: &[u8], expiry: Expiry, annotation: &[u8]) {
         let translation = self.translate(|view| values::put_string(view, key, value, expiry));
-        self.any_change().put_string(Position::of_hash(hash), key, (value, annotation), expiry);
+        self.any_change().put_string(Position::of_bits(hash), key, (value, annotation), expiry);
         self.record(key, translation);
     }
 
     fn set_annotation(&mut self, hash: u64, key: &[u8], annotation: &[u8]) {
-        let position = Position::of_hash(hash);
+        let position = Position::of_bits(hash);
         if self.store().table.get(position, key).is_some_and(|entry| entry.record.annotation() != annotation)
         {
             self.any_change().set_annotation(position, key, annotation);

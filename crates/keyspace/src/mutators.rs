@@ -630,24 +630,33 @@ impl Change<'_> {
             self.put_spliced(position, key, string, (offset, part), expires_at);
             return length;
         }
+        self.edit_short_string(position, key, length, |value| value[offset..end].copy_from_slice(part));
+        length
+    }
+
+    /// Pads the live short string of `key` to at least `length` bytes, and edits it in place.
+    pub(crate) fn edit_short_string(
+        &mut self,
+        position: Position,
+        key: &[u8],
+        length: usize,
+        edit: impl FnOnce(&mut [u8]),
+    ) {
         self.changed.record(key);
-        let unwritten = self.is_unwritten(position, &entry.record).then(|| entry.record.clone());
         let store = &mut *self.store;
         store.record_changed_value(position);
-        let record = &mut store.table.get_mut(position, key).expect("it is still there").record;
+        let record = &mut store.table.get_mut(position, key).expect("the caller has seen the key").record;
+        let snapshot = self.snapshot.as_mut().filter(|it| it.is_unwritten(store.id, position, record));
+        snapshot.into_iter().for_each(|it| it.preserve(store.id, position, record.clone(), None));
         record.forget_location();
         let cost = record.cost();
         if record.value().len() < length {
             record.resize_value(length);
         }
-        record.value_mut()[offset..end].copy_from_slice(part);
+        edit(record.value_mut());
         record.set_revision(self.revision);
         self.usage.touch(record, self.now);
         store.memory_bytes.change(page_of(position), cost, record.cost());
-        if let (Some(old), Some(snapshot)) = (unwritten, &mut self.snapshot) {
-            snapshot.preserve(store.id, position, old, None);
-        }
-        length
     }
 
     /// Sets or clears the expiry time of `key`. Returns whether the key was live.

@@ -84,6 +84,18 @@ pub(crate) fn packed_len<'a, R: Row<'a>>(count: usize, rows: impl Iterator<Item 
 }
 
 impl Packed {
+    /// The collection of these `count` rows; `None` if they exceed a limit.
+    pub(crate) fn of<'a, R: Row<'a>, I: Iterator<Item = R>>(
+        count: usize,
+        rows: impl Fn() -> I,
+    ) -> Option<Self> {
+        packed_len(count, rows())?;
+        let mut packed = Self::default();
+        let fits = packed.replace(packed.end(), &rows().collect::<Vec<_>>());
+        base::invariant!("rows within the limits can be packed", fits);
+        Some(packed)
+    }
+
     /// The number of rows.
     #[inline]
     pub(crate) fn len(&self) -> usize {
@@ -166,10 +178,9 @@ impl Packed {
 
     /// The rows from `rank` back to the first; none if `rank` is out of range.
     pub(crate) fn rows_back_from<'a, R: Row<'a>>(&'a self, rank: usize) -> impl Iterator<Item = R> {
-        let mut rows: Vec<R> = self.rows().take(rank.saturating_add(1)).collect();
-        if rank >= self.len() {
-            rows.clear();
-        }
+        let count = if rank < self.len() { rank + 1 } else { 0 };
+        let mut rows = Vec::with_capacity(count);
+        rows.extend(self.rows::<R>().take(count));
         rows.into_iter().rev()
     }
 

@@ -25,25 +25,13 @@ impl Position {
         Self(u64::from(slot) << HASH_BITS)
     }
 
-    /// The position of a key hash, with slots disabled.
-    #[inline]
-    pub(crate) fn of_hash(hash: u64) -> Self {
-        Self(hash)
-    }
-
-    /// The key hash, with slots disabled.
-    #[inline]
-    pub(crate) fn full_hash(self) -> u64 {
-        self.0
-    }
-
     /// The position that `Position::bits` has encoded.
     #[inline]
     pub(crate) fn of_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// The position as a number, which sorts like the position.
+    /// The position as a number, which sorts like the position. With slots disabled, it is the key's hash.
     #[inline]
     pub(crate) fn bits(self) -> u64 {
         self.0
@@ -164,7 +152,7 @@ impl Placement {
         let hash = self.hasher.hash(key) & self.mask;
         let slot = match self.slots {
             Slots::OfKeys => slot_of(key).number(),
-            Slots::Disabled => return Position::of_hash(hash),
+            Slots::Disabled => return Position::of_bits(hash),
             Slots::One => 0,
         };
         Position(u64::from(slot) << HASH_BITS | hash >> (64 - HASH_BITS))

@@ -80,7 +80,7 @@ impl Keyspace {
     /// Like `prefetch`, for a known key hash. Requires `Keyspace::order_by_hash`.
     #[inline]
     pub fn prefetch_hash(&self, database: DatabaseId, hash: u64) -> Option<Prefetch<'_>> {
-        self.prefetch_at(database, Position::of_hash(hash))
+        self.prefetch_at(database, Position::of_bits(hash))
     }
 
     #[inline]
@@ -110,7 +110,7 @@ impl Prefetch<'_> {
     /// The key's hash. Requires `Keyspace::order_by_hash`.
     #[inline]
     pub fn hash(self) -> u64 {
-        self.position.full_hash()
+        self.position.bits()
     }
 }
 

@@ -34,7 +34,7 @@ pub struct SharedEntry {
     /// The next time at which the key, or a field of its hash, expires.
     pub next_deadline: Option<UnixMillis>,
     /// About the memory of a copy of the key and its value. See `KeyInfo::unpacked_bytes`.
-    pub memory_bytes: u64,
+    pub unpacked_bytes: u64,
     /// The value without its expired fields, if the caller asked for the value.
     pub value: Option<SharedValue>,
 }

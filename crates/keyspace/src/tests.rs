@@ -4,6 +4,7 @@ mod assemble;
 mod bulk;
 mod changed;
 mod collections;
+mod commands;
 mod compaction;
 mod documents;
 mod eviction;
@@ -181,7 +182,7 @@ fn string_encodings_match_redis() {
     let mut keyspace = shard();
     let mut encoding = |value: &[u8]| {
         put(&mut keyspace, b"k", value);
-        keyspace.database(ONE, NOW).key_info(b"k").expect("it was just put there").encoding
+        keyspace.database(ONE, NOW).encoding(b"k").expect("it was just put there")
     };
     assert_eq!(encoding(b"0"), "int");
     assert_eq!(encoding(b"-9223372036854775808"), "int");

@@ -24,7 +24,7 @@ mod packed_leaf;
 /// The operations of a tree with packed leaves.
 mod packed_tree;
 
-pub(crate) use packed_leaf::{Entry, Head, INLINE_BYTES_MAX, PackedLeaf, size_class};
+pub(crate) use packed_leaf::{Entry, Head, INLINE_BYTES_MAX, PackedLeaf, size_class, slot_cost};
 pub(crate) use packed_tree::{PackedTree, TreeBuilder};
 
 #[cfg(test)]
@@ -173,13 +173,13 @@ impl<L: Leaf> BTree<L> {
         self.get(self.len().checked_sub(1)?)
     }
 
-    /// The number of leading elements for which `is_before` is true. `is_before` must be true for all keys
-    /// below `key`, false for all keys above, and monotone among the elements with that key.
+    /// The number of elements whose key is below `key`, plus the leading elements with that key for which
+    /// `is_before` is true. `is_before` is only called for elements with that key, and must be monotone.
     pub fn search<'a>(&'a self, key: L::Key, is_before: impl Fn(L::Item<'a>) -> bool) -> usize {
         self.search_last(key, is_before).0
     }
 
-    /// Like `search`, and also returns the last element for which `is_before` is true.
+    /// Like `search`, and also returns the last of the counted elements.
     pub fn search_last<'a>(
         &'a self,
         key: L::Key,

@@ -83,8 +83,6 @@ pub(crate) trait Contents {
     /// A value with about `budget_bytes` of the elements from `cursor` on, at least one if any remain, and
     /// the next cursor if there are more.
     fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>);
-    /// Adds the elements of a value of the same type.
-    fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk>;
     /// Moves the trees' nodes and elements within the range to new allocations.
     fn relocate(&mut self, range: MovedRange);
     /// Frees about `limit` elements. Returns whether any are left.
@@ -92,9 +90,6 @@ pub(crate) trait Contents {
     /// Panics if an invariant is broken.
     fn check(&self, order: MemberOrder);
 }
-
-/// A part's type differs from that of its collection.
-pub(crate) const OTHER_TYPE: BadChunk = BadChunk("parts of different types of one key");
 
 /// Hashes bytes with a length prefix, so that the input is unambiguous.
 pub(crate) fn digest_bytes(hasher: &mut SipHasher13, bytes: &[u8]) {
@@ -132,8 +127,27 @@ impl Collection {
     /// Builds a collection from an RDB value; `None` for a string or duplicate elements.
     pub(crate) fn of_value(value: Value, order: MemberOrder) -> Option<Self> {
         let mut collection = Self::empty(value.kind())?;
-        collection.contents_mut().load_part(value, order).ok()?;
+        collection.load_part(value, order).ok()?;
         Some(collection)
+    }
+
+    /// Adds the elements of a value of the same type. A string has no parts: a snapshot holds a long string
+    /// as fragments with offsets.
+    pub(crate) fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
+        match (self, part) {
+            (Collection::List(list), Value::List(elements)) => {
+                let rank = list.count();
+                list.insert_all(rank, &Vec::from_iter(elements.iter().map(Vec::as_slice)), order);
+            }
+            (Collection::Set(set), Value::Set(members)) => set.load_part(&members, order)?,
+            (Collection::Hash(hash), Value::Hash(fields)) => hash.load_part(&fields, order)?,
+            (Collection::SortedSet(set), Value::SortedSet(members)) => set.load_part(&members, order)?,
+            (Collection::Stream(stream), Value::Stream(part)) => stream.load_stream_part(part)?,
+            (Collection::Json(document), Value::Json(value)) => **document = Stored::new(&value),
+            (Collection::Bloom(filter), Value::Bloom(part)) => filter.load_part(part)?,
+            _ => return Err(BadChunk("parts of different types of one key")),
+        }
+        Ok(())
     }
 
     /// The whole collection as an RDB value.

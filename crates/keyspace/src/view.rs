@@ -13,7 +13,7 @@ use crate::shared::SharedEntry;
 use crate::shared::{Repr, SharedValue};
 use crate::types::Collection;
 use crate::usage::access_second;
-use base::database::StringRef;
+use base::database::strings::{StringRef, edit_copy};
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
 };
@@ -82,12 +82,13 @@ impl View<'_> {
         self.live(key).map_or(Revision::NONE, Record::revision)
     }
 
-    /// Reads `key` without recording an access. `wants_value` gets the key's type and memory, and decides
-    /// whether the value is included. A short value is copied, and a long value is shared copy-on-write.
+    /// Reads `key` without recording an access. `wants_value` gets the key's type and unpacked size, and
+    /// decides whether the value is included. A short value is copied, and a long value is shared
+    /// copy-on-write.
     pub fn share(&mut self, key: &[u8], wants_value: impl FnOnce(Kind, u64) -> bool) -> Option<SharedEntry> {
         let (table, record) = (&self.store().table, self.live(key)?);
-        let (kind, memory_bytes) = (record.kind(), table.unpacked_bytes(record));
-        let value = wants_value(kind, memory_bytes).then(|| match table.collection(record) {
+        let (kind, unpacked_bytes) = (record.kind(), table.unpacked_bytes(record));
+        let value = wants_value(kind, unpacked_bytes).then(|| match table.collection(record) {
             None => Repr::String(Bytes::copy_from_slice(record.value())),
             Some(collection) => Repr::Collection(collection.clone_at(self.now)),
         });
@@ -96,7 +97,7 @@ impl View<'_> {
             revision: record.revision(),
             expires_at: record.expires_at(),
             next_deadline: self.next_deadline_of(record),
-            memory_bytes,
+            unpacked_bytes,
             value: value.map(SharedValue),
         })
     }
@@ -202,15 +203,6 @@ impl Database for View<'_> {
         let usage = &self.keyspace.usage;
         Some(KeyInfo {
             kind: record.kind(),
-            encoding: match self.store().table.collection(record) {
-                Some(collection) => collection.contents().encoding(&self.keyspace.encodings),
-                // A command that shows the encoding loads the value first, so no client sees this
-                // placeholder.
-                None if record.is_cold() => "",
-                None if rdb::integer(record.value()).is_some() => "int",
-                None if record.value().len() <= EMBEDDED_BYTES_MAX => "embstr",
-                _ => "raw",
-            },
             memory_bytes: self.store().table.cost(record),
             unpacked_bytes: self.store().table.unpacked_bytes(record),
             usage: (!usage.hidden).then(|| KeyUsage {
@@ -218,6 +210,18 @@ impl Database for View<'_> {
                 frequency: usage.is_lfu().then(|| usage.lfu.frequency(record, usage.at(self.now))),
             }),
             revision: record.revision(),
+        })
+    }
+
+    fn encoding(&self, key: &[u8]) -> Option<&'static str> {
+        let record = self.live(key)?;
+        Some(match self.store().table.collection(record) {
+            Some(collection) => collection.contents().encoding(&self.keyspace.encodings),
+            // A command that shows the encoding loads the value first, so no client sees this placeholder.
+            None if record.is_cold() => "",
+            None if rdb::integer(record.value()).is_some() => "int",
+            None if record.value().len() <= EMBEDDED_BYTES_MAX => "embstr",
+            _ => "raw",
         })
     }
 
@@ -284,6 +288,15 @@ impl Database for View<'_> {
         }
         self.record(key, self.translate(|_| values::splice(key, offset, part).into()));
         Ok(length.unwrap_or(0).max(offset + part.len()))
+    }
+
+    fn edit_string(&mut self, key: &[u8], edit: &mut dyn FnMut(&mut [u8])) {
+        // The journal finds the changed bytes by comparing the old string with the new string.
+        if self.keyspace.is_journaled() || !matches!(self.string(key), Ok(Some(StringRef::Contiguous(_)))) {
+            return edit_copy(self, key, edit);
+        }
+        let (position, mut change) = self.change(key);
+        change.edit_short_string(position, key, 0, edit);
     }
 
     fn remove(&mut self, key: &[u8]) -> bool {

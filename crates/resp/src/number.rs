@@ -2,10 +2,8 @@
 //! formatting uses the shortest text that round-trips. Nothing allocates, except to grow the output buffer.
 
 use alloc::vec::Vec;
+pub use base::text::{INTEGER_CHARS_MAX, IntegerText};
 use core::fmt::Write;
-
-/// The maximum length of an `i64` in decimal, including the sign.
-pub const INTEGER_CHARS_MAX: usize = 20;
 
 /// Parses a decimal integer in canonical form: no `+`, no leading zeros, no spaces, no `-0`.
 #[inline]
@@ -33,65 +31,6 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
         (magnitude <= i64::MIN.unsigned_abs()).then(|| (magnitude as i64).wrapping_neg())
     } else {
         i64::try_from(magnitude).ok()
-    }
-}
-
-/// The numbers from 00 to 99 in decimal.
-const DIGIT_PAIRS: [[u8; 2]; 100] = {
-    let (mut pairs, mut number) = ([[0; 2]; 100], 0);
-    while number < 100 {
-        pairs[number as usize] = [b'0' + number / 10, b'0' + number % 10];
-        number += 1;
-    }
-    pairs
-};
-
-/// An integer's decimal digits on the stack.
-#[derive(Clone, Copy, Debug)]
-pub struct IntegerText {
-    bytes: [u8; INTEGER_CHARS_MAX],
-    start: u8,
-}
-
-impl IntegerText {
-    /// Formats a signed integer.
-    #[inline]
-    pub fn new(value: i64) -> Self {
-        let mut text = Self::unsigned(value.unsigned_abs());
-        if value < 0 {
-            text.start -= 1;
-            text.bytes[usize::from(text.start)] = b'-';
-        }
-        text
-    }
-
-    /// Formats an unsigned integer.
-    #[inline]
-    pub fn unsigned(mut value: u64) -> Self {
-        let mut bytes = [0; INTEGER_CHARS_MAX];
-        let mut start = bytes.len();
-        // Each division waits for the previous one, so one division yields two digits.
-        loop {
-            start -= 2;
-            bytes[start..start + 2].copy_from_slice(&DIGIT_PAIRS[(value % 100) as usize]);
-            if value < 100 {
-                break;
-            }
-            value /= 100;
-        }
-        start += usize::from(value < 10);
-        Self { bytes, start: start as u8 }
-    }
-
-    /// The digits.
-    #[inline]
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.bytes[usize::from(self.start)..]
-    }
-
-    /// The digits.
-    pub fn as_str(&self) -> &str {
-        core::str::from_utf8(self.as_bytes()).expect("digits are ASCII")
     }
 }
 

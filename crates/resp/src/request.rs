@@ -465,8 +465,8 @@ fn read_header(input: &[u8], at: usize) -> Header {
     }
 }
 
-/// Looks ahead at pipelined commands, for prefetching. Yields each command's first argument after the name,
-/// usually its key, with the offset at which the command ends.
+/// Looks ahead at pipelined commands, for prefetching. Yields each command's first argument after the name or
+/// the subcommand, usually its key, with the offset at which the command ends.
 ///
 /// The look-ahead is cheap and validates nothing. It stops at the first command that isn't a complete array
 /// of bulk strings.
@@ -475,19 +475,26 @@ pub fn peek_keys(input: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
     core::iter::from_fn(move || {
         let rest = input.get(end..)?;
         let (count, mut at) = peek_header(rest, b'*')?;
-        let mut key: &[u8] = &[];
+        let (mut key, mut key_index): (&[u8], _) = (&[], 1);
         for index in 0..count {
             let header = rest.get(at..)?;
             let (length, start) = peek_header(header, b'$')?;
             let body = header.get(start..start + length)?;
-            if index == 1 {
+            if index == key_index {
                 key = body;
+            } else if index == 0 && has_key_after_subcommand(body) {
+                key_index = 2;
             }
             at += start + length + 2;
         }
         end += at;
         Some((key, end))
     })
+}
+
+#[inline]
+fn has_key_after_subcommand(name: &[u8]) -> bool {
+    ["object", "memory", "xinfo", "xgroup"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 
 /// Parses a header of type `kind`. Returns its number and the offset after it.

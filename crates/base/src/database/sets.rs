@@ -1,6 +1,7 @@
 //! The set interface. Members are ordered by a keyed hash, identically on all replicas.
 
 use super::WrongType;
+use crate::text::IntegerText;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -16,32 +17,13 @@ pub enum SetOperation {
     Difference,
 }
 
-/// The length of the longest `i64` in decimal.
-const DIGITS_MAX: usize = 20;
-
 /// The bytes of a set's member. A set may store an integer in binary, and then has no digits to lend.
 #[derive(Clone, Copy, Debug)]
 pub enum Member<'a> {
     /// Bytes that the set stores.
     Stored(&'a [u8]),
-    /// The offset at which an integer's text begins, and a buffer that ends with that text.
-    Digits(u8, [u8; DIGITS_MAX]),
-}
-
-impl Member<'_> {
-    /// The member that is this integer in decimal.
-    #[inline]
-    pub fn of_integer(integer: i64) -> Self {
-        let (mut text, mut start, mut rest) = ([b'-'; DIGITS_MAX], DIGITS_MAX, integer.unsigned_abs());
-        loop {
-            start -= 1;
-            text[start] = b'0' + (rest % 10) as u8;
-            rest /= 10;
-            if rest == 0 {
-                return Member::Digits(start as u8 - u8::from(integer < 0), text);
-            }
-        }
-    }
+    /// The text of an integer that the set stores in binary.
+    Digits(IntegerText),
 }
 
 impl Deref for Member<'_> {
@@ -51,7 +33,7 @@ impl Deref for Member<'_> {
     fn deref(&self) -> &[u8] {
         match self {
             Member::Stored(bytes) => bytes,
-            Member::Digits(start, text) => &text[usize::from(*start)..],
+            Member::Digits(text) => text.as_bytes(),
         }
     }
 }

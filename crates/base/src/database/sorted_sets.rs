@@ -1,7 +1,14 @@
 //! Sorted sets: distinct members, ordered by score and then by their bytes. A score is any double but NaN.
 
 use super::{Direction, WrongType};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
+
+/// Returns a member's score. The first argument is the member's hash, if it is known.
+pub type ScoreSeeker<'a> = Box<dyn FnMut(Option<u64>, &[u8]) -> Option<f64> + 'a>;
+
+/// Takes a member's hash if it is known, the member and its score. Returns whether the walk continues.
+pub type VisitHashed<'v, M> = dyn FnMut(Option<u64>, M, f64) -> bool + 'v;
 
 /// A read-only view of a sorted set. It has at least one member.
 pub trait SortedSet {
@@ -24,6 +31,17 @@ pub trait SortedSet {
     fn count_below_lex(&self, bound: &[u8], inclusive: bool) -> usize;
     /// Visits members and scores from `rank` in `direction` until `visit` returns false.
     fn walk(&self, rank: usize, direction: Direction, visit: &mut dyn FnMut(&[u8], f64) -> bool);
+    /// Visits members and scores until `visit` returns false. If the set stores hashes, `visit` gets them,
+    /// and the order is that of [`Set::walk_hashed`](super::Set::walk_hashed). Otherwise the order is by
+    /// rank.
+    fn walk_hashed<'a>(&'a self, visit: &mut VisitHashed<'_, &'a [u8]>) {
+        let _ = self.members().into_iter().all(|(member, score)| visit(None, member, score));
+    }
+    /// A faster `score` for the members of another set or sorted set of the same database, which must be
+    /// looked up in the order of that set's `walk_hashed`. Lookups with hashes are a merge.
+    fn seeker(&self) -> ScoreSeeker<'_> {
+        Box::new(|_, member| self.score(member))
+    }
     /// All members with their scores, in order.
     fn members(&self) -> Vec<(&[u8], f64)> {
         (0..self.len()).filter_map(|rank| self.at(rank)).collect()

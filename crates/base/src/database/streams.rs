@@ -158,6 +158,11 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Appends the packed bytes to a buffer.
+    pub fn pack_into(self, to: &mut Vec<u8>) {
+        pack_into(self.items(), to);
+    }
+
     /// The number of packed bytes.
     pub fn packed_len(self) -> usize {
         packed_len(self.items())
@@ -244,12 +249,16 @@ fn packed_len<'a>(items: impl Iterator<Item = &'a [u8]>) -> usize {
 
 fn pack<'a>(items: impl Iterator<Item = &'a [u8]> + Clone) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(packed_len(items.clone()));
+    pack_into(items, &mut bytes);
+    bytes
+}
+
+fn pack_into<'a>(items: impl Iterator<Item = &'a [u8]>, bytes: &mut Vec<u8>) {
     for item in items {
         // Items come from requests, which are bounded far below 4 GiB.
         bytes.extend_from_slice(&(item.len() as u32).to_le_bytes());
         bytes.extend_from_slice(item);
     }
-    bytes
 }
 
 /// A read-only view of a stream.

@@ -1,6 +1,7 @@
 //! A stored string, as commands read it. A long string is stored in pages, so that a change to a shared
 //! version copies only the pages that it touches.
 
+use super::{Database, Expiry};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::fmt::Debug;
@@ -89,6 +90,14 @@ impl<'a> StringRef<'a> {
         end <= self.len()
             && self.pieces(offset..end).all(|piece| rest.split_off(..piece.len()) == Some(piece))
     }
+}
+
+/// Implements [`Database::edit_string`] by storing an edited copy.
+pub fn edit_copy(db: &mut (impl Database + ?Sized), key: &[u8], edit: &mut dyn FnMut(&mut [u8])) {
+    let Ok(Some(string)) = db.string(key) else { return };
+    let mut copy = string.bytes().into_owned();
+    edit(&mut copy);
+    db.put_string(key, &copy, Expiry::Keep);
 }
 
 impl Default for StringRef<'_> {

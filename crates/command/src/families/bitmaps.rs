@@ -345,14 +345,10 @@ fn bitop(c: &mut Context<'_>) -> Result<(), Error> {
     let (target, keys) = (c.args[2], &c.args[3..]);
     let op = BitOp::parse(c.args[1])?;
     op.check(keys.len())?;
-    let mut sources = Vec::with_capacity(keys.len());
-    for key in keys {
-        let source = c.db.string(key)?.unwrap_or_default();
-        // No source is copied, but the charge decides how logs replay, and it covers the result's buffer.
-        c.meter.charge_copy(source.len())?;
-        sources.push(source);
-    }
+    let sources = keys.iter().map(|key| c.db.string(key).map(Option::unwrap_or_default));
+    let sources = sources.collect::<Result<Vec<_>, _>>()?;
     let length = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    c.meter.charge_copy(length)?;
     c.meter.charge_growth(length)?;
     let result = op.combine(&sources, length);
     if length > 0 {

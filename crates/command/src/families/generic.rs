@@ -371,8 +371,7 @@ fn restore(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn object_encoding(c: &mut Context<'_>) -> Result<(), Error> {
-    let facts = c.db.key_info(c.args[2]);
-    c.reply.bulk_or_null(facts.map(|facts| facts.encoding.as_bytes()));
+    c.reply.bulk_or_null(c.db.encoding(c.args[2]).map(str::as_bytes));
     Ok(())
 }
 

@@ -63,6 +63,9 @@ pub(crate) fn unit_m(arg: &[u8]) -> Result<f64, Error> {
 /// Formats `value` as `{:.decimals$}` does, but faster. Without its point, the result must fit a `u64`.
 fn fixed_point(value: f64, decimals: usize) -> SmallVec<u8, 32> {
     const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+    if !value.is_finite() {
+        return value.to_string().bytes().collect();
+    }
     // The magnitude is `mantissa / 2^power`. A subnormal number is so small that its mantissa doesn't matter.
     let bits = value.abs().to_bits();
     let mantissa = bits & ((1 << FRACTION_BITS) - 1) | 1 << FRACTION_BITS;
@@ -184,7 +187,7 @@ mod tests {
             for value in [degrees, fraction, -fraction, 180.0, f64::MIN_POSITIVE / 2.0] {
                 prop_assert_eq!(fixed_point(value, 17).to_vec(), format!("{value:.17}").into_bytes());
             }
-            for value in [distance, fraction, f64::from(numerator) / 32.0] {
+            for value in [distance, fraction, f64::from(numerator) / 32.0, f64::NAN, f64::NEG_INFINITY] {
                 prop_assert_eq!(fixed_point(value, 4).to_vec(), format!("{value:.4}").into_bytes());
             }
         }

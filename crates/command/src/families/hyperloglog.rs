@@ -12,7 +12,7 @@ use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::{Database, EventClass, Expiry};
 use base::meter::Meter;
 pub use encoding::SPARSE_BYTES_MAX;
-use encoding::Sketch;
+use encoding::{DENSE_BYTES, Sketch};
 use registers::{REGISTERS, Registers, ZERO_REGISTERS};
 
 /// The cache of recent counts.
@@ -71,30 +71,48 @@ fn sketch<'a>(db: &'a dyn Database, key: &[u8], meter: Meter<'_>) -> Result<Opti
     db.string(key)?.map(|value| meter.within(|| Sketch::read(contiguous(value, meter)?))).transpose()
 }
 
-/// Stores a sketch, and charges its growth to the request's memory allowance: a few bytes of arguments can
-/// add 12 kB. In an available database the whole sketch is charged, because all of it is sent to the peers.
-fn store(c: &mut Context<'_>, key: &[u8], sketch: &[u8]) -> Result<(), Error> {
+/// Charges the growth by a sketch of this length to the request's memory allowance: a few bytes of arguments
+/// can add 12 kB. In an available database the whole sketch is charged, because all of it is sent to the
+/// peers.
+fn charge_sketch(c: &Context<'_>, key: &[u8], length: usize) -> Result<(), Error> {
     if c.meter.is_on() {
         let replaced = c.db.string(key)?.filter(|_| !c.is_available).map_or(0, |old| old.len());
-        c.meter.charge_growth(sketch.len().saturating_sub(replaced))?;
+        c.meter.charge_growth(length.saturating_sub(replaced))?;
     }
+    Ok(())
+}
+
+fn store(c: &mut Context<'_>, key: &[u8], sketch: &[u8]) -> Result<(), Error> {
+    charge_sketch(c, key, sketch.len())?;
     c.db.put_string(key, sketch, Expiry::Keep);
     Ok(())
 }
 
 fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
-    let key = c.args[1];
+    let (key, elements) = (c.args[1], &c.args[2..]);
+    let mut updates = elements.iter().map(|element| encoding::register_and_value(element)).peekable();
     let before = sketch(c.db, key, c.meter)?;
     let mut changed = before.is_none();
     let mut sketch = before.unwrap_or_else(Sketch::empty);
-    for element in &c.args[2..] {
-        let (register, value) = encoding::register_and_value(element);
-        changed |= sketch.raise(register, value)?;
+    if sketch.is_dense() {
+        // A dense sketch keeps its length, so it is changed in place instead of being copied.
+        while updates.next_if(|(register, value)| sketch.dense(*register) >= *value).is_some() {}
+        changed = updates.peek().is_some();
+        if changed {
+            charge_sketch(c, key, DENSE_BYTES)?;
+            c.db.edit_string(key, &mut |bytes| encoding::raise_in_place(bytes, &mut updates));
+        }
+    } else {
+        for (register, value) in updates {
+            changed |= sketch.raise(register, value)?;
+        }
+        if changed {
+            sketch.invalidate_cardinality();
+            let bytes = sketch.into_bytes();
+            store(c, key, &bytes)?;
+        }
     }
     if changed {
-        sketch.invalidate_cardinality();
-        let bytes = sketch.into_bytes();
-        store(c, key, &bytes)?;
         c.db.notify(EventClass::String, "pfadd", key);
     }
     c.reply.integer(i64::from(changed));

@@ -10,8 +10,10 @@ use crate::families::sorted_ranges::store;
 use crate::families::sorted_sets::{normalize_zero, reply_member, reply_members, sorted_set};
 use crate::spec::{self, Flags as F, KeyFlags as K, KeySpec, Spec};
 use base::database::sets::Member;
-use base::database::{Database, Direction, Kind, Set, SortedSet};
+use base::database::sorted_sets::{ScoreSeeker, VisitHashed};
+use base::database::{Database, Kind, Set, SortedSet};
 use base::meter::{Meter, Overdraft};
+use base::sort::{float_prefix, sort_by_prefix};
 use twox_hash::XxHash3_64;
 
 /// The argument at `index` is the number of keys that follow.
@@ -136,30 +138,50 @@ impl<'a> Members<'a> {
         }
     }
 
-    fn score(self, member: &[u8]) -> Option<f64> {
+    /// Looks up the members of another input, in the order of that input's `walk`.
+    fn seeker(self) -> ScoreSeeker<'a> {
         match self {
-            Members::None => None,
-            Members::Plain(set) => set.contains(member).then_some(1.0),
-            Members::Sorted(set) => set.score(member),
+            Members::None => Box::new(|_, _| None),
+            Members::Plain(set) => {
+                // A set's seeker needs the order of hashes, which a walk without hashes may lack.
+                let mut seek = set.seeker();
+                Box::new(move |hash, member| {
+                    (if hash.is_some() { seek(hash, member) } else { set.contains(member) }).then_some(1.0)
+                })
+            }
+            Members::Sorted(set) => set.seeker(),
         }
     }
 
-    fn all(self) -> Scored<'a> {
+    /// Visits the members. If `visit` gets their hashes, the members are in the order of these hashes.
+    fn walk(self, visit: &mut VisitHashed<'_, Member<'a>>) {
         match self {
-            Members::None => Vec::new(),
-            Members::Plain(set) => set.members().into_iter().map(|member| (member, 1.0)).collect(),
+            Members::None => {}
+            Members::Plain(set) => set.walk_hashed(&mut |hash, member| visit(hash, member, 1.0)),
             Members::Sorted(set) => {
-                set.members().into_iter().map(|(member, score)| (Member::Stored(member), score)).collect()
+                set.walk_hashed(&mut |hash, member, score| visit(hash, Member::Stored(member), score));
             }
         }
     }
 
-    fn walk(self, visit: &mut dyn FnMut(&[u8], f64) -> bool) {
-        match self {
-            Members::None => {}
-            Members::Plain(set) => set.walk(&mut |member| visit(member, 1.0)),
-            Members::Sorted(set) => set.walk(0, Direction::Forward, visit),
-        }
+    /// Whether `walk` gives the hash of every member.
+    fn has_hashes(self) -> bool {
+        let mut has_hashes = true;
+        self.walk(&mut |hash, _, _| {
+            has_hashes = hash.is_some();
+            false
+        });
+        has_hashes
+    }
+
+    /// The members for which `new_score` returns a score, with that score.
+    fn filter_map(self, mut new_score: impl FnMut(Option<u64>, &[u8], f64) -> Option<f64>) -> Scored<'a> {
+        let mut kept = Vec::with_capacity(self.len());
+        self.walk(&mut |hash, member, score| {
+            kept.extend(new_score(hash, &member, score).map(|score| (member, score)));
+            true
+        });
+        kept
     }
 }
 
@@ -264,7 +286,7 @@ fn result<'a>(
         Operation::Intersection => intersection(&sources, options.aggregate),
         Operation::Difference => difference(&sources),
     };
-    members.sort_by(|(left, a), (right, b)| a.total_cmp(b).then_with(|| left[..].cmp(right)));
+    sort_by_prefix(&mut members, |(_, score)| float_prefix(*score), |(a, _), (b, _)| a[..].cmp(b));
     Ok((members, options.with_scores))
 }
 
@@ -274,17 +296,22 @@ fn union<'a>(
     meter: Meter<'_>,
 ) -> Result<Scored<'a>, Overdraft> {
     // Sorting brings a member's scores together. Comparing hashes first avoids most comparisons of bytes.
+    // If all inputs store their hashes, each input is in order already, and the sort only merges them.
+    let has_hashes = sources.iter().all(|source| source.members.has_hashes());
     let mut all: Vec<((u64, Member<'a>), f64)> = Vec::new();
     let mut compact_at = 0;
     for (index, source) in sources.iter().enumerate() {
         meter.within(|| meter.charge_elements(all.len() + source.members.len()))?;
-        all.extend(source.members.all().into_iter().map(|(member, score)| {
-            ((XxHash3_64::oneshot(&member), member), normalize_score(aggregate.term(source.weight, score)))
-        }));
+        all.reserve(source.members.len());
+        source.members.walk(&mut |hash, member, score| {
+            let hash = hash.filter(|_| has_hashes).unwrap_or_else(|| XxHash3_64::oneshot(&member));
+            all.push(((hash, member), normalize_score(aggregate.term(source.weight, score))));
+            true
+        });
         // Merge duplicates along the way, so that a key that is given many times doesn't multiply the memory.
         if all.len() > compact_at || index + 1 == sources.len() {
             // The sort is stable, so that scores are aggregated in the order of their sources.
-            all.sort_by(|((a, left), _), ((b, right), _)| a.cmp(b).then_with(|| left[..].cmp(right)));
+            sort_by_prefix(&mut all, |((hash, _), _)| *hash, |((_, a), _), ((_, b), _)| a[..].cmp(b));
             all.dedup_by(|(later, score), (member, sum)| {
                 let is_same = later.0 == member.0 && later.1[..] == member.1[..];
                 if is_same {
@@ -301,23 +328,21 @@ fn union<'a>(
 
 fn intersection<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
     let [smallest, others @ ..] = sources else { return Vec::new() };
-    let mut all = smallest.members.all();
-    all.retain_mut(|(member, sum)| {
-        *sum = normalize_score(aggregate.term(smallest.weight, *sum));
-        for other in others {
-            let Some(score) = other.members.score(member) else { return false };
-            *sum = normalize_zero(aggregate.of(*sum, aggregate.term(other.weight, score)));
-        }
-        true
-    });
-    all
+    let mut others = Vec::from_iter(others.iter().map(|other| (other.weight, other.members.seeker())));
+    smallest.members.filter_map(|hash, member, score| {
+        let first = normalize_score(aggregate.term(smallest.weight, score));
+        others.iter_mut().try_fold(first, |sum, (weight, score_of)| {
+            Some(normalize_zero(aggregate.of(sum, aggregate.term(*weight, score_of(hash, member)?))))
+        })
+    })
 }
 
 fn difference<'a>(sources: &[Source<'a>]) -> Scored<'a> {
     let [first, others @ ..] = sources else { return Vec::new() };
-    let mut all = first.members.all();
-    all.retain(|(member, _)| others.iter().all(|other| other.members.score(member).is_none()));
-    all
+    let mut others = Vec::from_iter(others.iter().map(|other| other.members.seeker()));
+    first.members.filter_map(|hash, member, score| {
+        others.iter_mut().all(|score_of| score_of(hash, member).is_none()).then_some(score)
+    })
 }
 
 fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
@@ -357,8 +382,9 @@ fn zintercard(c: &mut Context<'_>) -> Result<(), Error> {
     sets.sort_by_key(|set| set.len());
     let mut count = 0;
     if let [smallest, others @ ..] = &sets[..] {
-        smallest.walk(&mut |member, _| {
-            count += usize::from(others.iter().all(|other| other.score(member).is_some()));
+        let mut others = Vec::from_iter(others.iter().map(|other| other.seeker()));
+        smallest.walk(&mut |hash, member, _| {
+            count += usize::from(others.iter_mut().all(|score_of| score_of(hash, &member).is_some()));
             count < limit
         });
     }

@@ -211,14 +211,11 @@ impl Database for Model {
     fn key_info(&self, key: &[u8]) -> Option<KeyInfo> {
         let kind = self.kind(key)?;
         let usage = Some(KeyUsage { idle_ms: 2500, frequency: None });
-        Some(KeyInfo {
-            kind,
-            encoding: "raw",
-            memory_bytes: 56,
-            unpacked_bytes: 56,
-            usage,
-            revision: base::Revision(1),
-        })
+        Some(KeyInfo { kind, memory_bytes: 56, unpacked_bytes: 56, usage, revision: base::Revision(1) })
+    }
+
+    fn encoding(&self, key: &[u8]) -> Option<&'static str> {
+        self.kind(key).map(|_| "raw")
     }
 
     fn len(&self) -> u64 {

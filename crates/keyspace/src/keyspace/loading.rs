@@ -81,7 +81,7 @@ impl Keyspace {
                     self.load(head.database, Record::new(meta, head.key, &value, &[]))?;
                 }
                 Body::Annotated(value, annotation) => {
-                    let (hash, key) = (self.placement.of(head.key).full_hash(), head.key);
+                    let (hash, key) = (self.placement.of(head.key).bits(), head.key);
                     on_annotated(head.database, AnnotatedString { hash, key, value: &value, annotation })?;
                     self.load(head.database, Record::of_string(head.meta(), key, (&value, annotation)))?;
                 }
@@ -188,7 +188,7 @@ impl Keyspace {
             (Collection::Json(document), Value::Json(value), Some(Part { offset: 1.., .. })) => {
                 document.load_addition(&value).ok_or(OTHER_VALUE)
             }
-            (collection, value, _) => collection.contents_mut().load_part(value, order),
+            (collection, value, _) => collection.load_part(value, order),
         })?;
         store.sync_field_expiry(position, head.key);
         Ok(())

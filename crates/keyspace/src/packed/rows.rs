@@ -26,7 +26,7 @@ pub(crate) trait Row<'a>: Copy {
     const COUNT_MAX: usize;
     /// A collection that needs more bytes becomes a tree.
     const BYTES_MAX: usize = BYTES_MAX;
-    /// The same row type with another lifetime.
+    /// This row type with another lifetime.
     type Borrowed<'b>: Row<'b>;
 
     /// Decodes a row from the front of `rest`, and advances it.

@@ -42,9 +42,10 @@ fn assert_same(bulk: &Keyspace, single: &Keyspace) {
 #[test]
 fn a_large_write_equals_its_elements_one_by_one() {
     let mut rng = Rng::new(1);
-    for (write, range) in WRITES.into_iter().flat_map(|write| [3, 12, 3_000].map(|range| (write, range))) {
+    let sizes = [(3, 2), (3, 40), (12, 7), (12, 2), (3_000, 2), (3_000, 8), (3_000, 200)];
+    for (write, (range, first)) in WRITES.into_iter().flat_map(|write| sizes.map(|size| (write, size))) {
         let (mut bulk, mut single) = (shard(), shard());
-        for (revision, count) in (2..).zip([2, 700, 20, 1_500, 5, 300, 9, 9, 400]) {
+        for (revision, count) in (2..).zip([first, 700, 20, 1_500, 5, 300, 9, 9, 400]) {
             let names = names(&mut rng, count, range);
             let rows: Vec<_> = names.iter().map(|name| (&name[..], rng.below(3))).collect();
             bulk.set_revision(Revision(revision));

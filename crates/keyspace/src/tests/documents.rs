@@ -87,10 +87,11 @@ proptest! {
     #[test]
     fn the_parts_of_a_document_give_the_document_and_its_text(seed in any::<u64>(), budget in 0..3000usize) {
         let model = Json::Array(vec![value(&mut Rng::new(seed), 4), wide(3), Json::Object(Vec::new())]);
-        let (mut stored, mut loaded, order) = (Stored::default(), Stored::default(), shard().placement.members());
+        let mut stored = Stored::default();
         stored.edit(&put(model.clone()));
         let (mut assembled, mut next) = stored.part(Cursor::default(), budget);
-        loaded.load_part(assembled.clone(), order).unwrap();
+        let Value::Json(first) = &assembled else { panic!("another type") };
+        let mut loaded = Stored::new(first);
         let mut writer = DocumentText::default();
         let mut text = writer.next(&Json::of(&loaded)).unwrap();
         while let Some(cursor) = next {
@@ -101,7 +102,7 @@ proptest! {
             assembled.append(Value::Json(part));
             next = rest;
         }
-        loaded.check(order);
+        loaded.check(shard().placement.members());
         assert_eq!([text, writer.end()].concat(), json::to_text(&model));
         assert_eq!((Json::of(&loaded), assembled), (model.clone(), Value::Json(model)));
     }

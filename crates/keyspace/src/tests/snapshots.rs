@@ -51,7 +51,7 @@ fn annotated_string_encoding_is_stable() {
         keyspace
     };
     let mut keyspace = by_hash();
-    let hash = keyspace.placement.of(b"k").full_hash();
+    let hash = keyspace.placement.of(b"k").bits();
     keyspace.database(ONE, NOW).put_annotated(hash, b"k", b"v", Expiry::At(NOW.plus(1)), b"old");
     let digest = keyspace.digest();
     keyspace.begin_snapshot();

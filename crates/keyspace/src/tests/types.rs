@@ -139,7 +139,7 @@ fn collection_encodings_match_redis() {
     let mut keyspace = shard();
     let mut view = keyspace.database(ONE, NOW);
     let long = vec![b'x'; 65];
-    let encoding = |view: &crate::View<'_>| view.key_info(b"k").expect("it is there").encoding;
+    let encoding = |view: &crate::View<'_>| view.encoding(b"k").expect("it is there");
 
     view.list_insert(b"k", 0, &[&[b'x'; 8_000]]).expect("a list");
     assert_eq!(encoding(&view), "listpack");

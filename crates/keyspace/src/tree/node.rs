@@ -138,7 +138,7 @@ impl<L: Leaf> Child<L> {
         }
     }
 
-    /// The number of leading elements for which `is_before` is true, and the last of these elements.
+    /// See `BTree::search_last`.
     pub(super) fn search<'a>(
         &'a self,
         key: L::Key,

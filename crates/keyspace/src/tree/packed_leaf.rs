@@ -81,7 +81,7 @@ impl<'a, H: Head> Entry<'a, H> {
 
     /// The element's memory, which depends only on the length of its string.
     #[inline]
-    pub(super) fn cost(self) -> u64 {
+    pub(crate) fn cost(self) -> u64 {
         let length = self.bytes.len();
         if self.is_long() { slot_cost::<H>(0) + long_cost::<H>(length) } else { slot_cost::<H>(length) }
     }
@@ -227,12 +227,13 @@ impl<H: Head> PackedLeaf<H> {
         mut range: MovedRange,
         mut move_long: impl FnMut(H, &mut Arc<[u8]>, MovedRange),
     ) {
-        let mut long_index = 0;
-        for index in 0..self.len() {
-            let (slot, part) = (self.slots[index], range.next_part(self.get(index).cost()));
-            if slot.is_long() {
-                part.into_iter().for_each(|part| move_long(slot.head, &mut self.long[long_index], part));
-                long_index += 1;
+        let (mut start, mut long) = (0, self.long.iter_mut());
+        for slot in self.slots.iter().copied() {
+            let cost = slot_cost::<H>(slot.end() - replace(&mut start, slot.end()));
+            let long = slot.is_long().then(|| long.next()).flatten();
+            let part = range.next_part(cost + long.as_ref().map_or(0, |long| long_cost::<H>(long.len())));
+            if let Some((long, part)) = long.zip(part) {
+                move_long(slot.head, long, part);
             }
         }
     }
@@ -263,6 +264,16 @@ impl<H: Head> PackedLeaf<H> {
         let lengths = self.slots[indexes].iter().map(|slot| slot.end() - replace(&mut start, slot.end()));
         let long = self.long[long].iter().map(|long| long_cost::<H>(long.len()));
         lengths.map(slot_cost::<H>).sum::<u64>() + long.sum::<u64>()
+    }
+
+    /// The element at `index`. If its string is long, `long` must return that string.
+    #[inline(always)]
+    fn entry<'a>(&'a self, index: usize, long: impl FnOnce() -> Option<&'a Arc<[u8]>>) -> Entry<'a, H> {
+        let slot = self.slots[index];
+        if slot.is_long() {
+            return Entry::shared(slot.head, long().expect("a marked slot has a long string"));
+        }
+        Entry::new(slot.head, &self.inline[self.start(index)..slot.end()])
     }
 
     /// The offset in `inline` at which the string of the element at `index` begins.
@@ -323,16 +334,13 @@ impl<H: Head> Leaf for PackedLeaf<H> {
 
     #[inline(always)]
     fn get(&self, index: usize) -> Entry<'_, H> {
-        let slot = self.slots[index];
-        if slot.is_long() {
-            return Entry::shared(slot.head, &self.long[self.long_before(index)]);
-        }
-        Entry::new(slot.head, &self.inline[self.start(index)..slot.end()])
+        self.entry(index, || self.long.get(self.long_before(index)))
     }
 
     #[inline]
     fn items(&self, indexes: Range<usize>) -> impl DoubleEndedIterator<Item = Entry<'_, H>> {
-        indexes.map(|index| self.get(index))
+        let long = self.long[self.long_before(indexes.start)..self.long_before(indexes.end)].iter();
+        Entries { leaf: self, indexes, long }
     }
 
     #[inline]
@@ -380,10 +388,34 @@ impl<H: Head> Leaf for PackedLeaf<H> {
     }
 }
 
+/// An iterator over a run of a leaf's elements.
+struct Entries<'a, H: Head> {
+    leaf: &'a PackedLeaf<H>,
+    indexes: Range<usize>,
+    /// The long strings of the elements at `indexes`.
+    long: std::slice::Iter<'a, Arc<[u8]>>,
+}
+
+impl<'a, H: Head> Iterator for Entries<'a, H> {
+    type Item = Entry<'a, H>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Entry<'a, H>> {
+        Some(self.leaf.entry(self.indexes.next()?, || self.long.next()))
+    }
+}
+
+impl<'a, H: Head> DoubleEndedIterator for Entries<'a, H> {
+    #[inline(always)]
+    fn next_back(&mut self) -> Option<Entry<'a, H>> {
+        Some(self.leaf.entry(self.indexes.next_back()?, || self.long.next_back()))
+    }
+}
+
 /// The memory that is charged for a slot and a short string of this length. The bytes in a leaf count one and
 /// a half times, which covers the spare capacity and the nodes of a tree even after many removals.
 #[inline]
-fn slot_cost<H: Head>(length: usize) -> u64 {
+pub(crate) fn slot_cost<H: Head>(length: usize) -> u64 {
     ((size_of::<Slot<H>>() + length) as u64 * 3).div_ceil(2)
 }
 

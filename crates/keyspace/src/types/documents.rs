@@ -1,9 +1,8 @@
 //! JSON documents. Every array and object is a persistent tree, so reading or changing one value takes time
 //! in proportion to its depth, even while a snapshot or an undo log shares the document.
 
-use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
+use super::{Collection, Contents, Typed, digest_bytes};
 use crate::blob::Blob;
-use crate::chunk::BadChunk;
 use crate::compaction::{MovedRange, move_node};
 use crate::encodings::Encodings;
 use crate::journal::modules;
@@ -60,7 +59,7 @@ impl Element for Stored {
 }
 
 impl Stored {
-    fn new(value: &Json) -> Self {
+    pub(crate) fn new(value: &Json) -> Self {
         match value {
             Json::Null => Stored::Null,
             Json::Bool(value) => Stored::Bool(*value),
@@ -237,12 +236,6 @@ impl Contents for Stored {
     fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>) {
         let (part, next) = self.part_at(cursor, budget_bytes);
         (Value::Json(part), next)
-    }
-
-    fn load_part(&mut self, part: Value, _: MemberOrder) -> Result<(), BadChunk> {
-        let Value::Json(value) = part else { return Err(OTHER_TYPE) };
-        *self = Stored::new(&value);
-        Ok(())
     }
 
     fn relocate(&mut self, range: MovedRange) {

@@ -1,7 +1,7 @@
 //! Scalable Bloom filters. Their sizes and bits are computed as in Redis, so a filter can move between Sihai
 //! and Redis. The bits of all layers are stored in one array.
 
-use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
+use super::{COLLECTION_BYTES, Collection, Contents, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -59,6 +59,18 @@ fn hashes_of(item: &[u8]) -> (u64, u64) {
 }
 
 impl FilterValue {
+    /// See `Collection::load_part`.
+    pub(super) fn load_part(
+        &mut self,
+        FilterPart { info, offset, bits }: FilterPart,
+    ) -> Result<(), BadChunk> {
+        if self.info.layers.is_empty() {
+            *self = Self::with_info(info.clone());
+        }
+        let fits = self.info == info && self.bits.write(offset, &bits);
+        if fits { Ok(()) } else { Err(BadChunk("parts of different filters under one key")) }
+    }
+
     fn with_info(info: FilterInfo) -> Self {
         let mut bits = Bits::default();
         bits.grow(info.bytes());
@@ -182,15 +194,6 @@ impl Contents for FilterValue {
         let rank = cursor.rank + bits.len();
         let next = ((rank as u64) < self.bits.len()).then_some(Cursor { rank, ..cursor });
         (Value::Bloom(FilterPart { info: self.info.clone(), offset, bits }), next)
-    }
-
-    fn load_part(&mut self, part: Value, _: MemberOrder) -> Result<(), BadChunk> {
-        let Value::Bloom(FilterPart { info, offset, bits }) = part else { return Err(OTHER_TYPE) };
-        if self.info.layers.is_empty() {
-            *self = Self::with_info(info.clone());
-        }
-        let fits = self.info == info && self.bits.write(offset, &bits);
-        if fits { Ok(()) } else { Err(BadChunk("parts of different filters under one key")) }
     }
 
     fn relocate(&mut self, range: MovedRange) {

@@ -2,8 +2,7 @@
 //! only on the contents, so replicas agree on everything that follows from it: memory use, and how a scan is
 //! paged.
 
-use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE};
-use crate::chunk::BadChunk;
+use super::{COLLECTION_BYTES, Collection, Contents};
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::packed::{Packed, Row, packed_len};
@@ -57,10 +56,6 @@ pub(crate) trait TreeForm: Clone + Debug + Sized {
     fn value(rows: Vec<Self::Row<'_>>) -> Value;
     /// As [`Contents::encoding`].
     fn encoding(of: &Form<Self>, limits: &Encodings) -> &'static str;
-    /// See `Contents::load_part`. Sets keep the default, because `SetValue` loads their parts.
-    fn load_part(_of: &mut Form<Self>, _part: Value, _order: MemberOrder) -> Result<(), BadChunk> {
-        Err(OTHER_TYPE)
-    }
 }
 
 impl<T> Default for Form<T> {
@@ -121,13 +116,10 @@ impl<T: TreeForm> Contents for Form<T> {
 
     fn normalize(&mut self) {
         let Form::Tree(tree) = self else { return };
-        if packed_len(tree.len(), tree.rows_from(0)).is_none() {
-            return;
+        let tree = &**tree;
+        if let Some(packed) = Packed::of(tree.len(), || tree.rows_from(0)) {
+            *self = Form::Packed(packed);
         }
-        let mut packed = Packed::default();
-        let fits = packed.replace(packed.end(), &tree.rows_from(0).collect::<Vec<_>>());
-        base::invariant!("rows within the limits can be packed", fits);
-        *self = Form::Packed(packed);
     }
 
     fn encoding(&self, limits: &Encodings) -> &'static str {
@@ -144,10 +136,6 @@ impl<T: TreeForm> Contents for Form<T> {
         let part: Vec<_> = rows.take_while(|row| budget.take(T::row_bytes(*row))).collect();
         let rank = cursor.rank + part.len();
         (T::value(part), (rank < self.count()).then_some(Cursor { rank, ..cursor }))
-    }
-
-    fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
-        T::load_part(self, part, order)
     }
 
     fn relocate(&mut self, range: MovedRange) {

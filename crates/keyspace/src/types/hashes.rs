@@ -3,7 +3,7 @@
 
 use super::form::{Form, TreeForm};
 use super::members::Members;
-use super::{Collection, FieldExpiry, OTHER_TYPE, Typed, digest_bytes};
+use super::{Collection, FieldExpiry, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -114,6 +114,21 @@ impl HashTree {
 }
 
 impl HashValue {
+    /// See `Collection::load_part`.
+    pub(super) fn load_part(&mut self, fields: &[HashField], order: MemberOrder) -> Result<(), BadChunk> {
+        if self.field_expiry().first.is_none() && fields.iter().all(|field| field.expires_at.is_none()) {
+            let new = self.put_all(fields.iter().map(|field| (&field.field[..], &field.value[..])), order);
+            return if new < fields.len() { Err(DUPLICATE) } else { Ok(()) };
+        }
+        for HashField { field, value, expires_at } in fields {
+            if self.find(field).is_some() {
+                return Err(DUPLICATE);
+            }
+            self.put(FieldRow { name: field, value, until: *expires_at }, order);
+        }
+        Ok(())
+    }
+
     /// How many fields have expired at `now` and aren't removed.
     fn count_expired(&self, now: UnixMillis) -> usize {
         match self {
@@ -334,21 +349,6 @@ impl TreeForm for HashTree {
     fn encoding(of: &HashValue, limits: &Encodings) -> &'static str {
         let items = of.rows().flat_map(|row| [row.name, row.value]);
         if limits.hash.fits(of.count(), items) { "listpack" } else { "hashtable" }
-    }
-
-    fn load_part(of: &mut HashValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
-        let Value::Hash(fields) = part else { return Err(OTHER_TYPE) };
-        if of.field_expiry().first.is_none() && fields.iter().all(|field| field.expires_at.is_none()) {
-            let new = of.put_all(fields.iter().map(|field| (&field.field[..], &field.value[..])), order);
-            return if new < fields.len() { Err(DUPLICATE) } else { Ok(()) };
-        }
-        for HashField { field, value, expires_at } in &fields {
-            if of.find(field).is_some() {
-                return Err(DUPLICATE);
-            }
-            of.put(FieldRow { name: field, value, until: *expires_at }, order);
-        }
-        Ok(())
     }
 }
 

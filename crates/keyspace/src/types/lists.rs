@@ -1,8 +1,7 @@
 //! Lists: elements by rank.
 
 use super::form::{Form, TreeForm};
-use super::{Collection, FREED_AT_ONCE_MAX, OTHER_TYPE, Typed, digest_bytes};
-use crate::chunk::BadChunk;
+use super::{Collection, FREED_AT_ONCE_MAX, Typed, digest_bytes};
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::collections;
@@ -140,6 +139,10 @@ impl TreeForm for PackedTree<()> {
 
     fn encoding(of: &ListValue, limits: &Encodings) -> &'static str {
         let (elements, bytes) = limits.list_bounds();
+        // A tree accounts an element as at most twice its size in a listpack, so a large list needs no walk.
+        if matches!(of, Form::Tree(list) if list.bytes() > 2 * bytes as u64) {
+            return "quicklist";
+        }
         let mut left = Some(bytes);
         for (nth, element) in of.rows().enumerate() {
             left = left.and_then(|left| left.checked_sub(element.len() + LISTPACK_ELEMENT_BYTES));
@@ -148,13 +151,6 @@ impl TreeForm for PackedTree<()> {
             }
         }
         "listpack"
-    }
-
-    fn load_part(of: &mut ListValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
-        let Value::List(elements) = part else { return Err(OTHER_TYPE) };
-        let elements: Vec<&[u8]> = elements.iter().map(|element| &element[..]).collect();
-        of.insert_all(of.count(), &elements, order);
-        Ok(())
     }
 }
 
@@ -238,5 +234,19 @@ impl Lists for View<'_> {
             (exists, exists)
         })?;
         Ok(replaced.unwrap_or(false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tree_accounts_an_element_as_at_most_twice_its_size_in_a_listpack() {
+        let bytes = vec![0; 70_000];
+        for length in 0..bytes.len() {
+            let cost = Entry::new((), &bytes[..length]).cost();
+            assert!(cost <= 2 * (length + LISTPACK_ELEMENT_BYTES) as u64, "{length}");
+        }
     }
 }

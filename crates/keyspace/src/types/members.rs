@@ -8,6 +8,7 @@ use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::tree::leaf::Leaf;
 use crate::tree::{Entry, Head, PackedLeaf, PackedTree, TreeBuilder};
 use base::database::CURSOR_STEP;
+use base::sort::sort_by_prefix;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -42,12 +43,6 @@ impl<'a, H: Named> Entry<'a, H> {
     #[inline]
     pub(crate) fn name(self) -> &'a [u8] {
         H::name(self.bytes)
-    }
-
-    /// Compares the element with a name that has this hash, in the order of a tree.
-    #[inline]
-    fn compare_to(self, hash: u64, name: &[u8]) -> Ordering {
-        self.key().cmp(&hash).then_with(|| self.name().cmp(name))
     }
 }
 
@@ -96,26 +91,28 @@ pub(crate) struct Seeker<'a, H: Named> {
     place: Option<(&'a PackedLeaf<H>, usize)>,
 }
 
-impl<H: Named> Seeker<'_, H> {
-    /// Whether an element has this name, whose hash is `hash`.
+impl<'a, H: Named> Seeker<'a, H> {
+    /// The element with this name, whose hash is `hash`.
     #[inline]
-    pub(crate) fn contains(&mut self, hash: u64, name: &[u8]) -> bool {
+    pub(crate) fn find(&mut self, hash: u64, name: &[u8]) -> Option<Entry<'a, H>> {
         while let Some((leaf, index)) = &mut self.place {
+            let leaf = *leaf;
             if leaf.key(leaf.len() - 1) >= hash {
                 while leaf.key(*index) < hash {
                     *index += 1;
                 }
                 if leaf.key(*index) > hash {
-                    return false;
+                    return None;
                 }
-                let ordering = leaf.get(*index).name().cmp(name);
+                let element = leaf.get(*index);
+                let ordering = element.name().cmp(name);
                 if ordering.is_ge() {
-                    return ordering.is_eq();
+                    return ordering.is_eq().then_some(element);
                 }
             }
             self.place = self.tree.leaf_of(self.tree.search(hash, |element| element.name() < name));
         }
-        false
+        None
     }
 }
 
@@ -146,7 +143,7 @@ impl<H: Named> Members<H> {
 
     /// The rank and element for a name with this hash (`Ok`), or its insertion rank (`Err`).
     fn locate(&self, hash: u64, name: &[u8]) -> Result<(usize, Entry<'_, H>), usize> {
-        match self.tree.search_last(hash, |element| element.compare_to(hash, name).is_le()) {
+        match self.tree.search_last(hash, |element| element.name() <= name) {
             (count, Some(last)) if last.key() == hash && last.name() == name => Ok((count - 1, last)),
             (count, _) => Err(count),
         }
@@ -194,16 +191,7 @@ impl<H: Named> Members<H> {
 
     /// Like `put` for each of `elements` in turn.
     pub(crate) fn put_all(&mut self, mut elements: Vec<impl NewElement<H>>) {
-        // The sort is stable, so the last element with a name wins. It also merges sorted runs in linear
-        // time.
-        elements.sort_by(|a, b| a.compare(b));
-        elements.dedup_by(|later, kept| {
-            let is_same = later.compare(kept).is_eq();
-            if is_same {
-                std::mem::swap(later, kept);
-            }
-            is_same
-        });
+        sort_distinct(&mut elements);
         if self.tree.last().zip(elements.first()).is_none_or(|(last, first)| last.compare(first).is_lt()) {
             self.tree.append(merge(&PackedTree::default(), &elements));
         } else if self.prefers_pass(elements.len()) {
@@ -213,11 +201,11 @@ impl<H: Named> Members<H> {
         }
     }
 
-    /// Adds an element. Returns false if an element with that name exists.
-    pub(crate) fn add(&mut self, element: Entry<'_, H>) -> bool {
-        let Err(rank) = self.locate(element.key(), element.name()) else { return false };
-        self.tree.insert(rank, element);
-        true
+    /// Adds an element, unless an element with that name exists.
+    pub(crate) fn add(&mut self, element: Entry<'_, H>) {
+        if let Err(rank) = self.locate(element.key(), element.name()) {
+            self.tree.insert(rank, element);
+        }
     }
 
     /// Removes the element with this name, and returns what `read` takes from that element.
@@ -240,7 +228,7 @@ impl<H: Named> Members<H> {
         hash: u64,
         matches: impl Fn(Entry<'_, H>) -> bool,
     ) -> Option<(usize, Entry<'_, H>)> {
-        let first = self.tree.search(hash, |element| element.key() < hash);
+        let first = self.tree.search(hash, |_| false);
         let collisions = self.tree.iter_from(first).take_while(|element| element.key() == hash);
         (first..).zip(collisions).find(|(_, element)| matches(*element))
     }
@@ -249,7 +237,7 @@ impl<H: Named> Members<H> {
     /// cursor value are visited together.
     pub(crate) fn scan(&self, cursor: u64, limit: usize, visit: impl FnMut(Entry<'_, H>)) -> Option<u64> {
         let from = first_hash_of(cursor);
-        let start = self.tree.search(from, |element| element.key() < from);
+        let start = self.tree.search(from, |_| false);
         let is_small = self.tree.len() <= SCANNED_AT_ONCE_MAX
             && self.tree.iter().all(|element| element.name().len() <= SCANNED_AT_ONCE_NAME_BYTES_MAX);
         let limit = if is_small { usize::MAX } else { limit };
@@ -283,6 +271,23 @@ impl<H: Named> Members<H> {
             );
         }
     }
+}
+
+/// Sorts elements into the order of a tree, and keeps only the last element with each name.
+pub(super) fn sort_distinct<H, E: NewElement<H>>(elements: &mut Vec<E>) {
+    sort_by_prefix(elements, E::hash, |a, b| a.own_name().cmp(b.own_name()));
+    dedup_to_last(elements, |a, b| a.compare(b).is_eq());
+}
+
+/// Keeps only the last of each run of equal elements.
+pub(super) fn dedup_to_last<E>(elements: &mut Vec<E>, are_equal: impl Fn(&E, &E) -> bool) {
+    elements.dedup_by(|later, kept| {
+        let is_same = are_equal(later, kept);
+        if is_same {
+            std::mem::swap(later, kept);
+        }
+        is_same
+    });
 }
 
 /// Merges a tree's elements with the sorted `new` elements. A new element replaces an old element of the same

@@ -1,9 +1,10 @@
 //! Sets: members in the order of their keyed hash. A set of a few hundred integers stores them in binary, and
-//! any other set stores strings. The form depends only on the members, and no reply shows it.
+//! any other set stores strings. No reply shows the form, and the accounted memory depends only on the
+//! members.
 
 use super::form::{Form, TreeForm};
-use super::members::Members;
-use super::{Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
+use super::members::sort_distinct;
+use super::{Collection, Contents, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
@@ -18,7 +19,7 @@ use integers::{COUNTS, IntegerSet};
 use resp::number::parse_integer;
 use siphasher::sip::SipHasher13;
 use std::cmp::Reverse;
-use strings::{SetTree, StringSet};
+use strings::{HashedMember, SetTree, StringSet};
 
 /// Sets that store integers in binary.
 mod integers;
@@ -39,6 +40,23 @@ impl Default for SetValue {
 }
 
 impl SetValue {
+    /// See `Collection::load_part`.
+    pub(super) fn load_part(&mut self, members: &[Vec<u8>], order: MemberOrder) -> Result<(), BadChunk> {
+        if self.add_all(members, order) < members.len() {
+            Err(BadChunk("a duplicate member"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The set of these distinct members, which are in order.
+    fn of_ordered(members: &[HashedMember<'_>], order: MemberOrder) -> Self {
+        match IntegerSet::of_ordered(members.len(), || members.iter().map(|member| member.bytes), order) {
+            Some(integers) => SetValue::Integers(integers),
+            None => SetValue::Strings(StringSet::of_ordered(members, order)),
+        }
+    }
+
     fn as_set(&self) -> &dyn Set {
         match self {
             SetValue::Strings(set) => set,
@@ -56,10 +74,10 @@ impl SetValue {
     /// Adds members, and returns the number of new ones.
     fn add_all(&mut self, members: &[impl AsRef<[u8]>], order: MemberOrder) -> usize {
         let (before, mut rest) = (self.len(), members);
-        if before == 0
-            && let Some(set) = IntegerSet::of(members, order)
-        {
-            *self = SetValue::Integers(set);
+        if before == 0 && members.len() > 1 {
+            let mut hashed = Vec::from_iter(members.iter().map(|it| HashedMember::of(it.as_ref(), order)));
+            sort_distinct(&mut hashed);
+            *self = Self::of_ordered(&hashed, order);
             return self.len();
         }
         while let (SetValue::Integers(set), [member, more @ ..]) = (&mut *self, rest) {
@@ -84,9 +102,7 @@ impl SetValue {
         match self {
             SetValue::Integers(set) => {
                 members.iter().for_each(|member| set.remove(member));
-                if set.len() < *COUNTS.start() {
-                    *self = SetValue::Strings(set.to_strings());
-                }
+                self.unpack_few_integers();
             }
             SetValue::Strings(set) => {
                 let mut may_fit = before > *COUNTS.end();
@@ -111,6 +127,15 @@ impl SetValue {
         }
     }
 
+    /// Switches from the binary form to strings if too few members are left.
+    fn unpack_few_integers(&mut self) {
+        if let SetValue::Integers(set) = self
+            && set.len() < *COUNTS.start()
+        {
+            *self = SetValue::Strings(set.to_strings());
+        }
+    }
+
     /// The members in a tree, which shares its nodes with the set if the set is a tree.
     fn to_tree(&self, order: MemberOrder) -> SetTree {
         if let SetValue::Strings(Form::Tree(set)) = self {
@@ -128,30 +153,42 @@ impl SetValue {
             SetOperation::Difference => {}
         }
         let Some((first, others)) = sets.split_first() else { return Self::default() };
-        let mut tree = first.to_tree(order);
-        if operation == SetOperation::Union {
-            let (mut pending, mut pending_len) = (Vec::new(), 0);
-            for (index, set) in others.iter().enumerate() {
-                pending.push(set.to_tree(order));
-                pending_len += set.len();
-                // Merge early, so that memory stays proportional to the result even if a key is given many
-                // times.
-                if pending_len >= tree.len() || index + 1 == others.len() {
-                    tree.0.put_all(pending.iter().flat_map(|set| set.0.tree().iter()).collect());
-                    (pending, pending_len) = (Vec::new(), 0);
-                }
+        match operation {
+            SetOperation::Union => first.union(others, order),
+            _ => first.select(others, operation == SetOperation::Intersection, order),
+        }
+    }
+
+    fn union(&self, others: &[&Self], order: MemberOrder) -> Self {
+        let (mut tree, mut pending, mut pending_len) = (self.to_tree(order), Vec::new(), 0);
+        for (index, set) in others.iter().enumerate() {
+            pending.push(set.to_tree(order));
+            pending_len += set.len();
+            // Merge early, so that memory stays proportional to the result even if a key is given many times.
+            if pending_len >= tree.len() || index + 1 == others.len() {
+                tree.0.put_all(pending.iter().flat_map(|set| set.0.tree().iter()).collect());
+                (pending, pending_len) = (Vec::new(), 0);
             }
-        } else {
-            let is_wanted = operation == SetOperation::Intersection;
-            let mut kept: Vec<_> = tree.0.tree().iter().collect();
-            for mut contains in others.iter().map(|set| set.as_set().seeker()) {
-                kept.retain(|member| contains(Some(member.key()), member.bytes) == is_wanted);
-            }
-            tree = SetTree(Members::of_ordered(kept.into_iter().collect(), order));
         }
         let mut result = SetValue::Strings(Form::Tree(Box::new(tree)));
         result.pack_integers(order);
         result
+    }
+
+    /// The members that are in all of the `others` if `is_wanted`, and otherwise in none.
+    fn select(&self, others: &[&Self], is_wanted: bool, order: MemberOrder) -> Self {
+        let mut seekers = Vec::from_iter(others.iter().map(|set| set.as_set().seeker()));
+        let mut is_kept = |hash: Option<u64>, member: &[u8]| {
+            seekers.iter_mut().all(|contains| contains(hash, member) == is_wanted)
+        };
+        if let SetValue::Integers(set) = self {
+            let mut result = SetValue::Integers(Box::new(set.filter(|member| is_kept(None, member))));
+            result.unpack_few_integers();
+            return result;
+        }
+        let tree = self.to_tree(order);
+        let kept = tree.0.tree().iter().filter(|member| is_kept(Some(member.key()), member.bytes));
+        Self::of_ordered(&kept.collect::<Vec<_>>(), order)
     }
 }
 
@@ -177,7 +214,7 @@ impl Contents for SetValue {
     fn cost(&self) -> u64 {
         match self {
             SetValue::Strings(set) => set.cost(),
-            SetValue::Integers(set) => size_of::<Option<Collection>>() as u64 + set.heap_bytes(),
+            SetValue::Integers(set) => set.cost(),
         }
     }
 
@@ -191,6 +228,7 @@ impl Contents for SetValue {
         match self {
             SetValue::Strings(set) => set.encoding(limits),
             SetValue::Integers(set) if set.len() <= limits.set_intset_entries => "intset",
+            SetValue::Integers(set) if set.len() > limits.set.entries => "hashtable",
             SetValue::Integers(set) => set.to_strings().encoding(limits),
         }
     }
@@ -213,14 +251,6 @@ impl Contents for SetValue {
                 (Value::Set(part), (rank < set.len()).then_some(Cursor { rank, ..cursor }))
             }
         }
-    }
-
-    fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
-        let Value::Set(members) = part else { return Err(OTHER_TYPE) };
-        if self.add_all(&members, order) < members.len() {
-            return Err(BadChunk("a duplicate member"));
-        }
-        Ok(())
     }
 
     fn relocate(&mut self, range: MovedRange) {

@@ -2,19 +2,21 @@
 //! lookups.
 
 use super::form::{Form, TreeForm};
-use super::members::{Members, Named};
-use super::{Collection, OTHER_TYPE, Typed, digest_bytes};
+use super::members::{Members, Named, dedup_to_last};
+use super::{Collection, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::collections;
-use crate::packed::ScoredRow;
+use crate::packed::{Packed, ROWS_MAX, ScoredRow};
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::rdb::Value;
 use crate::tree::{BULK_MIN, Entry, Head, PackedTree};
 use crate::view::View;
+use base::database::sorted_sets::{ScoreSeeker, VisitHashed};
 use base::database::{Direction, SortedSet, SortedSets, WrongType};
+use base::sort::{float_prefix, sort_by_prefix};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 use std::sync::Arc;
@@ -38,8 +40,7 @@ pub(crate) struct Scored {
 
 /// An integer that sorts like the score. Both zeros map to the same integer, because they compare equal.
 fn order_of(score: f64) -> u64 {
-    let bits = (score + 0.0).to_bits();
-    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
+    float_prefix(score + 0.0)
 }
 
 impl Head for Ranked {
@@ -85,7 +86,7 @@ impl<'a> Entry<'a, Ranked> {
 }
 
 impl<'a> Entry<'a, Scored> {
-    /// The same member, for the order of scores.
+    /// The member's element in the order of scores.
     fn ranked(self) -> Entry<'a, Ranked> {
         self.with_head(Ranked { score: self.head.score })
     }
@@ -98,8 +99,7 @@ fn shared_member(member: &[u8]) -> Option<Arc<[u8]>> {
 
 /// The number of members that sort before this score and member.
 fn rank_of(ranked: &PackedTree<Ranked>, score: f64, member: &[u8]) -> usize {
-    let key = order_of(score);
-    ranked.search(key, |found| (found.key(), found.bytes) < (key, member))
+    ranked.search(order_of(score), |found| found.bytes < member)
 }
 
 impl SortedSetTree {
@@ -143,7 +143,7 @@ impl SortedSetTree {
             ranked.clear();
             ranked.extend(self.scored.tree().iter().map(Entry::ranked));
         }
-        ranked.sort_by(|a, b| a.key().cmp(&b.key()).then_with(|| a.bytes.cmp(b.bytes)));
+        sort_by_prefix(&mut ranked, |entry| entry.key(), |a, b| a.bytes.cmp(b.bytes));
         self.ranked = ranked.into_iter().collect();
     }
 
@@ -180,6 +180,40 @@ impl SortedSetTree {
 }
 
 impl SortedSetValue {
+    /// See `Collection::load_part`.
+    pub(super) fn load_part(
+        &mut self,
+        members: &[(Vec<u8>, f64)],
+        order: MemberOrder,
+    ) -> Result<(), BadChunk> {
+        if members.iter().any(|(_, score)| score.is_nan()) {
+            return Err(BadChunk("a score that is not a number"));
+        }
+        if self.put_all(members, order).0 < members.len() {
+            return Err(BadChunk("a duplicate member"));
+        }
+        Ok(())
+    }
+
+    /// The sorted set of these members. A member that is given several times gets its last score.
+    fn of_members(members: &[(impl AsRef<[u8]>, f64)], order: MemberOrder) -> Self {
+        if members.len() <= ROWS_MAX {
+            let rows =
+                members.iter().map(|(member, score)| ScoredRow { member: member.as_ref(), score: *score });
+            let mut rows: Vec<_> = rows.collect();
+            rows.sort_by_key(|row| row.member);
+            dedup_to_last(&mut rows, |a, b| a.member == b.member);
+            // The sort is stable, so members with equal scores stay in the order of their bytes.
+            rows.sort_by_key(|row| order_of(row.score));
+            if let Some(packed) = Packed::of(rows.len(), || rows.iter().copied()) {
+                return Form::Packed(packed);
+            }
+        }
+        let mut set = Box::new(SortedSetTree::empty(order));
+        set.put_all(members);
+        Form::Tree(set)
+    }
+
     /// Sets a member's score, and returns the old one.
     fn put(&mut self, member: &[u8], score: f64, order: MemberOrder) -> Option<f64> {
         if let Form::Packed(packed) = self {
@@ -205,6 +239,10 @@ impl SortedSetValue {
     /// Sets members' scores. Returns the number of new members, and whether anything has changed.
     fn put_all(&mut self, members: &[(impl AsRef<[u8]>, f64)], order: MemberOrder) -> (usize, bool) {
         let (before, mut changed) = (self.count(), false);
+        if before == 0 && members.len() > 1 {
+            *self = Self::of_members(members, order);
+            return (self.count(), true);
+        }
         for (at, (member, score)) in members.iter().enumerate() {
             // A rebuild can't tell whether it changes anything, so it is used only after the first change.
             if let Form::Tree(set) = self
@@ -314,17 +352,6 @@ impl TreeForm for SortedSetTree {
         let members = of.rows().map(|row| row.member);
         if limits.sorted_set.fits(of.count(), members) { "listpack" } else { "skiplist" }
     }
-
-    fn load_part(of: &mut SortedSetValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
-        let Value::SortedSet(members) = part else { return Err(OTHER_TYPE) };
-        if members.iter().any(|(_, score)| score.is_nan()) {
-            return Err(BadChunk("a score that is not a number"));
-        }
-        if of.put_all(&members, order).0 < members.len() {
-            return Err(BadChunk("a duplicate member"));
-        }
-        Ok(())
-    }
 }
 
 impl SortedSet for SortedSetValue {
@@ -376,6 +403,24 @@ impl SortedSet for SortedSetValue {
             }
             (Direction::Backward, Form::Packed(packed)) => packed.rows_back_from(rank).all(visit),
         };
+    }
+
+    fn walk_hashed<'a>(&'a self, visit: &mut VisitHashed<'_, &'a [u8]>) {
+        let _ = match self {
+            Form::Packed(_) => self.rows().all(|row| visit(None, row.member, row.score)),
+            Form::Tree(set) => {
+                set.scored.tree().iter().all(|it| visit(Some(it.key()), it.bytes, it.head.score))
+            }
+        };
+    }
+
+    fn seeker(&self) -> ScoreSeeker<'_> {
+        let Form::Tree(set) = self else { return Box::new(|_, member| self.score(member)) };
+        let mut seeker = set.scored.seeker();
+        Box::new(move |hash, member| match hash {
+            Some(hash) => seeker.find(hash, member).map(|found| found.head.score),
+            None => self.score(member),
+        })
     }
 
     fn members(&self) -> Vec<(&[u8], f64)> {

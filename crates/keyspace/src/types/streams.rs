@@ -1,7 +1,6 @@
 //! Streams: entries by id, consumer groups with their pending entries, and idempotent producers.
 
-use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
-use crate::chunk::BadChunk;
+use super::{COLLECTION_BYTES, Collection, Contents, Typed};
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::journal::{Command, Translation, streams};
@@ -112,13 +111,6 @@ impl Contents for StreamValue {
     fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>) {
         let (part, next) = self.part_from(cursor, budget_bytes);
         (Value::Stream(part), next)
-    }
-
-    fn load_part(&mut self, part: Value, _: MemberOrder) -> Result<(), BadChunk> {
-        match part {
-            Value::Stream(part) => self.load_stream_part(part),
-            _ => Err(OTHER_TYPE),
-        }
     }
 
     fn relocate(&mut self, range: MovedRange) {

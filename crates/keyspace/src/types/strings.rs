@@ -1,8 +1,7 @@
 //! Long strings. They are stored like collections, so that an undo log, a snapshot, a fork or a script's
 //! workspace shares a long string instead of copying it.
 
-use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
-use crate::chunk::BadChunk;
+use super::{COLLECTION_BYTES, Collection, Contents, Typed};
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
 use crate::paged::PagedBytes;
@@ -87,11 +86,6 @@ impl Contents for LongString {
         let end = self.length().min(cursor.rank.saturating_add(budget_bytes));
         let bytes = StringRef::Paged(self).slice(cursor.rank..end).into_owned();
         (Value::String(bytes), (end < self.length()).then_some(Cursor { rank: end, ..cursor }))
-    }
-
-    /// Always fails: a snapshot holds a string as fragments with offsets, never as parts.
-    fn load_part(&mut self, _: Value, _: MemberOrder) -> Result<(), BadChunk> {
-        Err(OTHER_TYPE)
     }
 
     fn relocate(&mut self, range: MovedRange) {

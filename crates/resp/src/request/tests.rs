@@ -279,6 +279,12 @@ proptest! {
     }
 
     #[test]
+    fn peek_keys_skips_a_subcommand(key in proptest::collection::vec(any::<u8>(), 0..20)) {
+        let input = encoded(&[[b"Memory".to_vec(), b"USAGE".to_vec(), key.clone()].to_vec()]);
+        prop_assert_eq!(super::peek_keys(&input).next(), Some((&key[..], input.len())));
+    }
+
+    #[test]
     fn arbitrary_bytes_never_panic(input in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = parse_all(&input);
         let _ = super::peek_keys(&input).count();

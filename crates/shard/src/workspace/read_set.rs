@@ -158,14 +158,14 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
     }
     let version = entry.as_ref().map_or(Revision::NONE, |entry| entry.revision);
     let content =
-        entry.map(|SharedEntry { kind, expires_at, next_deadline, memory_bytes, value, .. }| {
+        entry.map(|SharedEntry { kind, expires_at, next_deadline, unpacked_bytes, value, .. }| {
             let is_withheld = value.is_none() && level > FetchLevel::Metadata && !is_local;
             Content {
                 kind,
                 expires_at,
                 first_expiry: next_deadline,
                 value: value.map(Value::Shared),
-                withheld_bytes: is_withheld.then_some(memory_bytes),
+                withheld_bytes: is_withheld.then_some(unpacked_bytes),
             }
         });
     FetchedKey { database, key, version, content }

@@ -181,6 +181,11 @@ impl Database for RecordingView<'_> {
         self.view.key_info(key).map(|info| KeyInfo { revision: Revision::NONE, ..info })
     }
 
+    fn encoding(&self, key: &[u8]) -> Option<&'static str> {
+        self.track_value_read(self.database, key);
+        self.view.encoding(key)
+    }
+
     fn len(&self) -> u64 {
         self.needs_whole_shard.set(true);
         self.view.len()

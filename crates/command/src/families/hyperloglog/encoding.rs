@@ -62,6 +62,36 @@ pub(super) fn register_and_value(element: &[u8]) -> (usize, u8) {
     (register, rest.trailing_zeros() as u8 + 1)
 }
 
+/// Raises registers of a dense sketch to these values where they are lower, and marks the cached cardinality
+/// as invalid.
+pub(super) fn raise_in_place(dense: &mut [u8], updates: impl Iterator<Item = (usize, u8)>) {
+    updates.for_each(|(register, value)| raise_register(dense, register, value));
+    invalidate_cardinality(dense);
+}
+
+fn invalidate_cardinality(sketch: &mut [u8]) {
+    sketch[CARDINALITY_AT + 7] |= UNKNOWN;
+}
+
+/// The offset and value of the two bytes that contain a register, and the register's shift within them.
+fn register_pair(dense: &[u8], register: usize) -> (usize, u16, usize) {
+    let at = HEADER_BYTES + register * 6 / 8;
+    let high = dense.get(at + 1).copied().unwrap_or(0);
+    (at, u16::from_le_bytes([dense[at], high]), register * 6 % 8)
+}
+
+/// Raises a register of a dense sketch to `value` if it is lower.
+fn raise_register(dense: &mut [u8], register: usize, value: u8) {
+    let (at, pair, shift) = register_pair(dense, register);
+    let value = (pair >> shift & 0x3f).max(u16::from(value & 0x3f));
+    let [low, high] = (pair & !(0x3f << shift) | value << shift).to_le_bytes();
+    dense[at] = low;
+    // The last register has no second byte.
+    if let Some(byte) = dense.get_mut(at + 1) {
+        *byte = high;
+    }
+}
+
 /// Consecutive registers with the same value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Run {
@@ -157,7 +187,7 @@ impl<'a> Sketch<'a> {
 
     /// Marks the cached cardinality as invalid.
     pub(super) fn invalidate_cardinality(&mut self) {
-        self.0.to_mut()[CARDINALITY_AT + 7] |= UNKNOWN;
+        invalidate_cardinality(self.0.to_mut());
     }
 
     /// The values of all registers.
@@ -261,33 +291,16 @@ impl<'a> Sketch<'a> {
         self.raise_all(&registers)
     }
 
-    /// The offset and value of the two bytes that contain a register, and the register's shift within them.
-    fn dense_pair(&self, register: usize) -> (usize, u16, usize) {
-        let at = HEADER_BYTES + register * 6 / 8;
-        let high = self.0.get(at + 1).copied().unwrap_or(0);
-        (at, u16::from_le_bytes([self.0[at], high]), register * 6 % 8)
-    }
-
-    fn dense(&self, register: usize) -> u8 {
-        let (_, pair, shift) = self.dense_pair(register);
+    /// The value of a register of a dense sketch.
+    pub(super) fn dense(&self, register: usize) -> u8 {
+        let (_, pair, shift) = register_pair(&self.0, register);
         (pair >> shift) as u8 & 0x3f
-    }
-
-    fn set_dense(&mut self, register: usize, value: u8) {
-        let (at, pair, shift) = self.dense_pair(register);
-        let [low, high] = (pair & !(0x3f << shift) | u16::from(value & 0x3f) << shift).to_le_bytes();
-        let bytes = self.0.to_mut();
-        bytes[at] = low;
-        // The last register has no second byte.
-        if let Some(byte) = bytes.get_mut(at + 1) {
-            *byte = high;
-        }
     }
 
     fn raise_dense(&mut self, register: usize, value: u8) -> bool {
         let raises = self.dense(register) < value;
         if raises {
-            self.set_dense(register, value);
+            raise_register(self.0.to_mut(), register, value);
         }
         raises
     }

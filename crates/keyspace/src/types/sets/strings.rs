@@ -2,6 +2,7 @@
 
 use crate::compaction::MovedRange;
 use crate::encodings::Encodings;
+use crate::packed::Packed;
 use crate::position::MemberOrder;
 use crate::rdb::{self, Value};
 use crate::tree::{BULK_MIN, Entry, Head, TreeBuilder};
@@ -26,6 +27,16 @@ impl Head for MemberHash {
 
 impl Named for MemberHash {}
 
+/// A member of a set, with its hash.
+pub(super) type HashedMember<'a> = Entry<'a, MemberHash>;
+
+impl<'a> HashedMember<'a> {
+    /// Hashes a member.
+    pub(super) fn of(member: &'a [u8], order: MemberOrder) -> Self {
+        Entry::new(MemberHash(order.of(member)), member)
+    }
+}
+
 /// The tree form of a set.
 #[derive(Clone, Debug)]
 pub(crate) struct SetTree(pub(crate) Members<MemberHash>);
@@ -38,29 +49,37 @@ impl SetTree {
     pub(super) fn of_ordered(set: &dyn Set, order: MemberOrder) -> Self {
         let mut tree = TreeBuilder::default();
         set.walk(&mut |member| {
-            tree.push(Entry::new(MemberHash(order.of(member)), member));
+            tree.push(HashedMember::of(member, order));
             true
         });
         Self(Members::of_ordered(tree.finish(), order))
     }
 
-    fn member<'a>(&self, bytes: &'a [u8]) -> Entry<'a, MemberHash> {
+    fn member<'a>(&self, bytes: &'a [u8]) -> HashedMember<'a> {
         Entry::new(MemberHash(self.0.hash(bytes)), bytes)
     }
 }
 
 impl StringSet {
-    /// Adds a member. Returns false if it already exists.
-    fn add(&mut self, member: &[u8], order: MemberOrder) -> bool {
-        if let Form::Packed(packed) = self {
-            let Err(place) = packed.locate::<&[u8]>(order, member) else { return false };
-            if packed.replace(place, &[member]) {
-                return true;
+    /// The set of these distinct members, which are in order.
+    pub(super) fn of_ordered(members: &[HashedMember<'_>], order: MemberOrder) -> Self {
+        match Packed::of(members.len(), || members.iter().map(|member| member.bytes)) {
+            Some(packed) => Form::Packed(packed),
+            None => {
+                Form::Tree(Box::new(SetTree(Members::of_ordered(members.iter().copied().collect(), order))))
             }
         }
-        let set = self.promote(order);
-        let member = set.member(member);
-        set.0.add(member)
+    }
+
+    /// Adds a member, unless it exists.
+    fn add(&mut self, member: &[u8], order: MemberOrder) {
+        if let Form::Packed(packed) = self {
+            let Err(place) = packed.locate::<&[u8]>(order, member) else { return };
+            if packed.replace(place, &[member]) {
+                return;
+            }
+        }
+        self.promote(order).push(member);
     }
 
     /// Adds members, and returns the number of new ones.
@@ -183,7 +202,9 @@ impl Set for StringSet {
     fn seeker(&self) -> Seeker<'_> {
         let Form::Tree(set) = self else { return Box::new(|_, member| self.contains(member)) };
         let mut seeker = set.0.seeker();
-        Box::new(move |hash, member| seeker.contains(hash.unwrap_or_else(|| set.0.hash(member)), member))
+        Box::new(move |hash, member| {
+            seeker.find(hash.unwrap_or_else(|| set.0.hash(member)), member).is_some()
+        })
     }
 
     fn scan(&self, cursor: u64, limit: usize, visit: &mut dyn FnMut(&[u8])) -> Option<u64> {

@@ -1,5 +1,6 @@
 //! No read shows the form of a set.
 
+use super::integers::{COUNT_MAX, COUNTS};
 use super::{Collection, Contents, Cursor, Encodings, SetOperation, SetValue, StringSet};
 use crate::Keyspace;
 use base::Rng;
@@ -95,5 +96,27 @@ fn a_seeker_finds_what_a_lookup_finds_in_every_form() {
             result.check(order);
             assert_eq!(result.len(), count);
         }
+    }
+}
+
+#[test]
+fn a_set_that_hovers_at_a_limit_keeps_its_form_and_is_accounted_like_a_loaded_set() {
+    let order = Keyspace::new([1, 2]).placement.members();
+    let all = Vec::from_iter((0..=COUNT_MAX as i64).map(|number| ((number - 9) * 99).to_string()));
+    let is_binary = |set: &SetValue, count: usize| {
+        let mut loaded = SetValue::default();
+        loaded.add_all(&all[..count], order);
+        set.check(order);
+        assert_eq!(set.cost(), loaded.cost(), "{count} members");
+        matches!(set, SetValue::Integers(_))
+    };
+    let mut set = SetValue::default();
+    for count in 1..=all.len() {
+        set.add_all(&all[count - 1..count], order);
+        assert_eq!(is_binary(&set, count), (*COUNTS.start()..=COUNT_MAX).contains(&count));
+    }
+    for count in (1..all.len()).rev() {
+        set.remove_all(&[all[count].as_bytes()], order);
+        assert_eq!(is_binary(&set, count), COUNTS.contains(&count));
     }
 }

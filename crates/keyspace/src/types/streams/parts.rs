@@ -133,7 +133,7 @@ impl StreamValue {
         (part, None)
     }
 
-    pub(super) fn load_stream_part(&mut self, part: rdb::StreamValue) -> Result<(), BadChunk> {
+    pub(crate) fn load_stream_part(&mut self, part: rdb::StreamValue) -> Result<(), BadChunk> {
         self.info = part.info;
         if part.deduplication != Deduplication::default() || !part.recorded.is_empty() {
             let producers = self.producers.get_or_insert_default();
@@ -161,9 +161,12 @@ impl StreamValue {
         digest_id(hasher, last_id);
         digest_id(hasher, max_deleted_id);
         digest_numbers(hasher, &[entries_added, self.groups.len() as u64]);
+        let mut packed = Vec::new();
         for (id, fields) in self.entries.iter_from(0) {
             digest_id(hasher, id);
-            digest_bytes(hasher, &fields.bytes());
+            packed.clear();
+            fields.pack_into(&mut packed);
+            digest_bytes(hasher, &packed);
         }
         self.groups.iter().for_each(|group| group.digest(hasher));
         if self.deduplication() != Deduplication::default() {

@@ -120,6 +120,7 @@ SET_CASES = [
 INTEGER_SET_CASES = [
     *reads("SISMEMBER <key> <index>", "SMEMBERS <key>", "SINTER <key> <key2>"),
     Case("SADD <key> <serial>", after="SREM <key> <serial>"),
+    Case("SINTERSTORE <fresh> <key> <key2>", after=DELETE),
 ]
 SORTED_SET_CASES = [
     *reads("ZCARD <key>", "ZSCORE <key> <member>", "ZMSCORE <key> <member> <member2> <member3>", "ZRANDMEMBER <key>"),

@@ -430,7 +430,8 @@ impl<'a> Restore<'a> {
         is_wanted: &dyn Fn(DatabaseId, &[u8]) -> bool,
         emit: Visit<'_, KeyPiece>,
     ) -> Result<(), String> {
-        reader.read_chunk(chunk, is_wanted).map_err(|error| self.bad(error))?.into_iter().try_for_each(emit)
+        let mut pieces = reader.read_chunk(chunk, is_wanted).map_err(|error| self.bad(error))?;
+        pieces.try_for_each(|piece| emit(piece.map_err(|error| self.bad(error))?))
     }
 
     /// Visits a group's entries between the full backup and the mark.

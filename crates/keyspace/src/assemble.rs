@@ -30,7 +30,7 @@ pub struct Assembler {
 impl Assembler {
     /// Decodes the next chunk, and calls `emit` for each key that it completes.
     pub fn push_chunk(&mut self, chunk: &[u8], emit: impl FnMut(AssembledKey)) -> Result<(), BadChunk> {
-        let pieces = self.reader.read_chunk(chunk, |_, _| true)?;
+        let pieces: Vec<_> = self.reader.read_chunk(chunk, |_, _| true)?.collect::<Result<_, _>>()?;
         pieces.into_iter().filter_map(|piece| self.push_piece(piece)).for_each(emit);
         Ok(())
     }

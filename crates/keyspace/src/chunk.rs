@@ -114,7 +114,7 @@ impl Writer {
     /// Writes a key with its whole collection.
     pub(crate) fn collection(&mut self, database: DatabaseId, record: &Record, collection: &Collection) {
         self.head(TAG_WHOLE, database, record);
-        rdb::write_typed(&mut self.bytes, &collection.value());
+        collection.write_typed(&mut self.bytes);
     }
 
     /// Writes a key with about `budget_bytes` of its elements, starting at `cursor`. Returns the next cursor,
@@ -131,15 +131,16 @@ impl Writer {
         let is_document = record.kind() == Kind::Json;
         let budget_bytes = if is_document && self.keeps_documents_whole { usize::MAX } else { budget_bytes };
         self.head(if is_document && rank > 0 { TAG_ADDITION } else { TAG_PART }, database, record);
-        let (value, next) = collection.contents().part(cursor, budget_bytes);
+        // The part's position precedes its value, but is known only once the value is written.
+        let position_at = self.bytes.len();
+        self.bytes.resize(position_at + 16, 0);
+        let next = collection.write_part(&mut self.bytes, cursor, budget_bytes);
         let (total, offset) = match collection {
             Collection::List(_) => (collection.contents().count() as u64, rank),
             Collection::Json(_) => (u64::from(next.is_none()), rank),
             _ => (u64::from(next.is_none()), 0),
         };
-        self.bytes.extend_from_slice(&total.to_le_bytes());
-        self.bytes.extend_from_slice(&offset.to_le_bytes());
-        rdb::write_typed(&mut self.bytes, &value);
+        self.bytes[position_at..][..16].copy_from_slice([total, offset].map(u64::to_le_bytes).as_flattened());
         next
     }
 

@@ -29,6 +29,11 @@ impl Budget {
         Self { left: budget_bytes, is_untouched: true }
     }
 
+    /// The most elements that the part can still take.
+    pub(crate) fn elements_max(&self) -> usize {
+        self.left / ELEMENT_BYTES + 1
+    }
+
     /// Deducts an element from the bytes left for the part. Returns false if no bytes were left.
     pub(crate) fn take(&mut self, element_bytes: usize) -> bool {
         if self.left == 0 && !self.is_untouched {

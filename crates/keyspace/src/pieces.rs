@@ -30,19 +30,27 @@ struct Span {
 }
 
 impl PieceReader {
-    /// Decodes the next chunk, and returns the pieces of values in it, for the keys that `is_wanted` selects.
+    /// Verifies the next chunk, and returns the pieces of values in it, for the keys that `is_wanted`
+    /// selects. Each piece is decoded when it is taken. All pieces must be taken before another chunk is
+    /// read, and none after an error.
     pub fn read_chunk(
         &mut self,
         chunk: &[u8],
         is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
-    ) -> Result<Vec<Piece<AssembledKey>>, BadChunk> {
-        let (mut reader, mut pieces) = (Reader::new(chunk)?, Vec::new());
-        while let Some((head, body)) = reader.next_item()? {
-            if is_wanted(head.database, head.key) {
-                pieces.push(self.read_item(&head, body)?);
+    ) -> Result<impl Iterator<Item = Result<Piece<AssembledKey>, BadChunk>>, BadChunk> {
+        let mut reader = Reader::new(chunk)?;
+        Ok(std::iter::from_fn(move || {
+            loop {
+                match reader.next_item() {
+                    Ok(Some((head, body))) if is_wanted(head.database, head.key) => {
+                        return Some(self.read_item(&head, body));
+                    }
+                    Ok(Some(_)) => {}
+                    Ok(None) => return None,
+                    Err(error) => return Some(Err(error)),
+                }
             }
-        }
-        Ok(pieces)
+        }))
     }
 
     /// Whether no value is incomplete. Must be true after the last chunk.

@@ -13,6 +13,8 @@
 //! wouldn't produce (duplicate elements, NaN scores, ids out of order), and allocates in proportion to the
 //! bytes present, not to declared lengths.
 
+/// Decoding without a copy of each element.
+mod borrowed;
 /// The memory that decoding a dump takes.
 mod charge;
 /// The CRC-64 of dumps and files.
@@ -56,6 +58,7 @@ mod write_pieces;
 /// The ziplist and zipmap encodings, used before Redis 7.
 mod ziplist;
 
+pub(crate) use borrowed::{PackedValue, visit_list, with_packed_value};
 pub use charge::{charge_dump, charge_first_string, restored_bytes};
 pub use checksum::{Checksum, crc64};
 pub(crate) use document_pieces::{Addition, DocumentText};
@@ -66,7 +69,7 @@ pub use foreign::{
 };
 pub use outline::Outline;
 pub use piece::Piece;
-pub use read::{read_typed, read_value};
+pub use read::{distinct, read_typed, read_value};
 pub use string::{STRING_BYTES_MAX, integer};
 pub use value::{ConsumerValue, FilterPart, GroupValue, HashField, RecordedMessage, StreamValue, Value};
 pub use write::{
@@ -95,6 +98,11 @@ pub const VERSION_VALKEY_9_2: u16 = 81;
 pub fn is_string(value: &[u8]) -> bool {
     value.first() == Some(&types::STRING)
 }
+
+/// Precedes a node of a list that is one long element.
+const NODE_ELEMENT: u64 = 1;
+/// Precedes a node of a list that is a listpack.
+const NODE_PACKED: u64 = 2;
 
 /// The type bytes of values.
 mod types {
@@ -185,19 +193,29 @@ pub fn dump_string(value: &[u8]) -> Vec<u8> {
 
 /// Decodes a dump. Unlike in a file, the checksum is mandatory.
 pub fn read_dump(dump: &[u8]) -> Result<Value, BadValue> {
+    open_dump(dump).and_then(read_all)
+}
+
+/// Checks the version and the checksum of a dump for `read_dump`, and returns the typed value in the dump.
+pub(crate) fn open_dump(dump: &[u8]) -> Result<&[u8], BadValue> {
     let (checked, checksum) = dump.split_last_chunk::<8>().ok_or(BadValue::Truncated)?;
-    let (mut rest, version) = checked.split_last_chunk::<2>().ok_or(BadValue::Truncated)?;
+    let (typed, version) = checked.split_last_chunk::<2>().ok_or(BadValue::Truncated)?;
     let version = u16::from_le_bytes(*version);
     if version > VERSION_FIELD_EXPIRY
-        && (version, rest.first()) != (VERSION_REDIS_8_8, Some(&types::STREAM_5))
+        && (version, typed.first()) != (VERSION_REDIS_8_8, Some(&types::STREAM_5))
     {
         return Err(BadValue::Version(version));
     }
     if u64::from_le_bytes(*checksum) != crc64(checked) {
         return Err(BadValue::Checksum);
     }
-    let value = read_typed(&mut rest)?;
-    if rest.is_empty() { Ok(value) } else { Err(BadValue::Malformed("more bytes than the value has")) }
+    Ok(typed)
+}
+
+/// Decodes a typed value that must span all of `typed`.
+pub(crate) fn read_all(mut typed: &[u8]) -> Result<Value, BadValue> {
+    let value = read_typed(&mut typed)?;
+    if typed.is_empty() { Ok(value) } else { Err(BadValue::Malformed("more bytes than the value has")) }
 }
 
 /// The size of the version and checksum at the end of a dump.

@@ -126,7 +126,7 @@ impl SharedValue {
     pub(crate) fn write_rdb(&self, to: &mut Vec<u8>) {
         match &self.0 {
             Repr::String(value) => rdb::write_string_value(to, value),
-            Repr::Collection(collection) => rdb::write_typed(to, &collection.value()),
+            Repr::Collection(collection) => collection.write_typed(to),
         }
     }
 

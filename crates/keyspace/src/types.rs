@@ -37,6 +37,8 @@ pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod streams;
 pub(crate) mod strings;
+/// Direct conversions to and from the RDB encoding.
+mod transcoding;
 
 /// The fixed memory overhead of a collection in tree form: its slot, its trees' allocations and spare
 /// capacity.

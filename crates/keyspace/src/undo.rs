@@ -284,7 +284,7 @@ impl Encode for UndoLog {
                 Some(OldValue::InMemory(record, collection)) => {
                     let dump = match collection {
                         None => rdb::dump_string(record.value()),
-                        Some(collection) => rdb::write_dump(&collection.value()),
+                        Some(collection) => collection.dump(),
                     };
                     (record.revision(), record.expires_at(), Bytes::from(dump))
                 }

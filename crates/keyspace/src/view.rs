@@ -71,7 +71,7 @@ impl View<'_> {
         let mut typed = Vec::new();
         match self.store().table.collection(record) {
             None => rdb::write_string_value(&mut typed, record.value()),
-            Some(collection) => rdb::write_typed(&mut typed, &collection.clone_at(self.now).value()),
+            Some(collection) => collection.clone_at(self.now).write_typed(&mut typed),
         }
         Some(typed)
     }
@@ -128,10 +128,14 @@ impl View<'_> {
             return Ok(());
         }
         let collection = Collection::of_value(value, self.keyspace.placement.members()).ok_or(BadDump)?;
+        self.put_collection(key, collection, expires_at);
+        Ok(())
+    }
+
+    fn put_collection(&mut self, key: &[u8], collection: Collection, expires_at: Option<UnixMillis>) {
         let (position, mut change) = self.change(key);
         change.put_collection(position, key, collection, expires_at);
         self.record_value(key);
-        Ok(())
     }
 
     fn next_deadline_of(&self, record: &Record) -> Option<UnixMillis> {
@@ -254,7 +258,7 @@ impl Database for View<'_> {
     fn dump(&self, key: &[u8]) -> Option<Bytes> {
         let record = self.live(key)?;
         Some(Bytes::from(match self.store().table.collection(record) {
-            Some(collection) => rdb::write_dump(&collection.value()),
+            Some(collection) => collection.dump(),
             None => rdb::dump_string(record.value()),
         }))
     }
@@ -373,8 +377,13 @@ impl Database for View<'_> {
     }
 
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {
-        let value = rdb::read_dump(dump).map_err(|_| BadDump)?;
-        self.put_value(key, value, if let Expiry::At(at) = expiry { Some(at) } else { None })
+        let typed = rdb::open_dump(dump).map_err(|_| BadDump)?;
+        let expires_at = if let Expiry::At(at) = expiry { Some(at) } else { None };
+        match Collection::of_listpacks(typed, self.keyspace.placement.members()) {
+            Some(collection) => self.put_collection(key, collection, expires_at),
+            None => self.put_value(key, rdb::read_all(typed).map_err(|_| BadDump)?, expires_at)?,
+        }
+        Ok(())
     }
 
     fn clear(&mut self) {

@@ -27,8 +27,8 @@ use std::io::Read;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-/// The read buffer size.
-const CHUNK_BYTES: usize = 1 << 20;
+/// The read buffer size. The bytes are parsed while they are still in the processor's cache.
+const CHUNK_BYTES: usize = 128 << 10;
 /// How long the node may be silent. While it prepares the snapshots it sends a keepalive every second.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to print that the snapshots are still awaited.

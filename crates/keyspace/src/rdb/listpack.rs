@@ -5,10 +5,14 @@
 use super::BadValue;
 use super::intset::sign_extend;
 use super::string::integer;
+use resp::number::IntegerText;
+use std::borrow::Cow;
 
 const HEADER_BYTES: usize = 6;
 const END: u8 = 0xff;
 const COUNT_UNKNOWN: u16 = u16::MAX;
+/// A new writer has room for a typical small collection.
+const INITIAL_BYTES: usize = 1024;
 
 /// A decoded element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,13 +23,19 @@ pub enum Element<'a> {
     Integer(i64),
 }
 
-impl Element<'_> {
-    /// The element as a string.
-    pub fn to_bytes(self) -> Vec<u8> {
+impl<'a> Element<'a> {
+    /// The element as a string, which is borrowed unless the element is an integer.
+    #[inline]
+    pub fn text(self) -> Cow<'a, [u8]> {
         match self {
-            Element::Bytes(bytes) => bytes.to_vec(),
-            Element::Integer(integer) => integer.to_string().into_bytes(),
+            Element::Bytes(bytes) => Cow::Borrowed(bytes),
+            Element::Integer(integer) => Cow::Owned(IntegerText::new(integer).as_bytes().to_vec()),
         }
+    }
+
+    /// The element as an owned string.
+    pub fn to_bytes(self) -> Vec<u8> {
+        self.text().into_owned()
     }
 
     /// The element as an integer, if it is an integer or a string in canonical decimal form.
@@ -41,23 +51,35 @@ const TRUNCATED: BadValue = BadValue::Malformed("a truncated listpack");
 
 /// The elements in `bytes`.
 pub fn read(bytes: &[u8]) -> Result<Vec<Element<'_>>, BadValue> {
+    // The header's count is untrusted, but an element takes at least two bytes.
+    let count =
+        bytes.first_chunk().map_or(0, |&[.., n0, n1]: &[u8; HEADER_BYTES]| u16::from_le_bytes([n0, n1]));
+    let mut elements = Vec::with_capacity(usize::from(count).min(bytes.len() / 2));
+    walk(bytes, |element| elements.push(element))?;
+    Ok(elements)
+}
+
+/// Calls `visit` with each element in `bytes`. An error may follow some calls.
+pub fn walk<'a>(bytes: &'a [u8], mut visit: impl FnMut(Element<'a>)) -> Result<(), BadValue> {
     let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(TRUNCATED)?;
     let [t0, t1, t2, t3, n0, n1] = *header;
     if u32::from_le_bytes([t0, t1, t2, t3]) as usize != bytes.len() {
         return Err(BadValue::Malformed("a listpack whose size doesn't match its header"));
     }
     let Some((&END, mut rest)) = rest.split_last() else { return Err(TRUNCATED) };
-    let mut elements = Vec::new();
+    let mut found = 0;
     while !rest.is_empty() {
-        elements.push(take_element(&mut rest)?);
+        visit(take_element(&mut rest)?);
+        found += 1;
     }
     let count = u16::from_le_bytes([n0, n1]);
-    if count != COUNT_UNKNOWN && usize::from(count) != elements.len() {
+    if count != COUNT_UNKNOWN && usize::from(count) != found {
         return Err(BadValue::Malformed("a listpack whose count doesn't match its header"));
     }
-    Ok(elements)
+    Ok(())
 }
 
+#[inline(always)]
 fn take_element<'a>(rest: &mut &'a [u8]) -> Result<Element<'a>, BadValue> {
     let before = *rest;
     let first = *rest.first().ok_or(TRUNCATED)?;
@@ -89,15 +111,22 @@ fn take_element<'a>(rest: &mut &'a [u8]) -> Result<Element<'a>, BadValue> {
         0xf4 => Element::Integer(sign_extend(&take(rest, 9)?[1..])),
         _ => return Err(BadValue::Malformed("a listpack with an element in an encoding that doesn't exist")),
     };
-    let (backwards, length) = backward_length(before.len() - rest.len());
-    if take(rest, length)? != &backwards[..length] {
+    let is_walkable = match before.len() - rest.len() {
+        short @ 0..=127 => take(rest, 1)?[0] == short as u8,
+        long => {
+            let (backwards, length) = backward_length(long);
+            take(rest, length)? == &backwards[..length]
+        }
+    };
+    if !is_walkable {
         return Err(BadValue::Malformed("a listpack that can't be walked backwards"));
     }
     Ok(element)
 }
 
+#[inline]
 fn take<'a>(rest: &mut &'a [u8], count: usize) -> Result<&'a [u8], BadValue> {
-    super::string::take(rest, count).map_err(|_| TRUNCATED)
+    rest.split_off(..count).ok_or(TRUNCATED)
 }
 
 /// Encodes the trailing length of an element, and returns the number of bytes used. Seven bits per byte, most
@@ -128,7 +157,9 @@ pub struct Writer {
 impl Writer {
     /// An empty listpack.
     pub fn new() -> Self {
-        Self { bytes: vec![0; HEADER_BYTES], count: 0 }
+        let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+        bytes.extend_from_slice(&[0; HEADER_BYTES]);
+        Self { bytes, count: 0 }
     }
 
     /// Whether nothing was added.
@@ -183,9 +214,15 @@ impl Writer {
         self.bytes.extend_from_slice(bytes);
     }
 
+    #[inline]
     fn end_element(&mut self, before: usize) {
-        let (bytes, count) = backward_length(self.bytes.len() - before);
-        self.bytes.extend_from_slice(&bytes[..count]);
+        match self.bytes.len() - before {
+            short @ 0..=127 => self.bytes.push(short as u8),
+            long => {
+                let (bytes, count) = backward_length(long);
+                self.bytes.extend_from_slice(&bytes[..count]);
+            }
+        }
         self.count += 1;
     }
 

@@ -3,9 +3,10 @@
 use super::listpack::Element;
 use super::string::{read_number, read_owned, read_string, take_array, take_byte};
 use super::value::{HashField, Value};
-use super::{BadValue, intset, listpack, module, stream, types, ziplist};
+use super::{BadValue, NODE_ELEMENT, NODE_PACKED, intset, listpack, module, stream, types, ziplist};
 use base::UnixMillis;
 use std::cmp::Ordering;
+use twox_hash::XxHash3_64;
 
 /// The most elements that are preallocated, whatever count is declared.
 const PREALLOCATE_MAX: usize = 4096;
@@ -90,7 +91,8 @@ pub fn repeated<'a, T>(
 
 /// Whether all names differ from each other.
 pub fn distinct<'a>(names: impl Iterator<Item = &'a [u8]>) -> bool {
-    let mut sorted: Vec<&[u8]> = names.collect();
+    // Comparing hashes first spares most comparisons of bytes.
+    let mut sorted: Vec<_> = names.map(|name| (XxHash3_64::oneshot(name), name)).collect();
     sorted.sort_unstable();
     sorted.is_sorted_by(|a, b| a < b)
 }
@@ -154,16 +156,21 @@ fn list_of_nodes(from: &mut &[u8], newer: bool) -> Result<Value, BadValue> {
 
 /// Takes one node of a quicklist, and appends its elements.
 pub(super) fn list_node(from: &mut &[u8], newer: bool, elements: &mut Vec<Vec<u8>>) -> Result<(), BadValue> {
-    const ELEMENT: u64 = 1;
-    const PACKED: u64 = 2;
-    let container = if newer { read_number(from)? } else { PACKED };
+    visit_list_node(from, newer, |element| elements.push(element.to_vec()))
+}
+
+/// Takes one node of a quicklist, and calls `visit` with each element. An error may follow some calls.
+pub(super) fn visit_list_node(
+    from: &mut &[u8],
+    newer: bool,
+    mut visit: impl FnMut(&[u8]),
+) -> Result<(), BadValue> {
+    let container = if newer { read_number(from)? } else { NODE_PACKED };
     let node = read_string(from)?;
     match container {
-        ELEMENT => elements.push(node.into_owned()),
-        PACKED => {
-            let packed = if newer { listpack::read(&node)? } else { ziplist::read(&node)? };
-            elements.extend(packed.into_iter().map(Element::to_bytes));
-        }
+        NODE_ELEMENT => visit(&node),
+        NODE_PACKED if newer => listpack::walk(&node, |element| visit(&element.text()))?,
+        NODE_PACKED => ziplist::read(&node)?.into_iter().for_each(|element| visit(&element.text())),
         _ => return Err(BadValue::Malformed("a list with a node in a form that doesn't exist")),
     }
     Ok(())
@@ -190,11 +197,14 @@ fn packed_scores(elements: &[Element<'_>]) -> Result<Vec<(Vec<u8>, f64)>, BadVal
     let (pairs, []) = elements.as_chunks::<2>() else {
         return Err(BadValue::Malformed("a sorted set with a member without a score"));
     };
-    let score = |element| match element {
+    pairs.iter().map(|&[member, score]| Ok((member.to_bytes(), packed_score(score)?))).collect()
+}
+
+pub(super) fn packed_score(element: Element<'_>) -> Result<f64, BadValue> {
+    match element {
         Element::Integer(integer) => Ok(integer as f64),
         Element::Bytes(text) => parse_score(text),
-    };
-    pairs.iter().map(|&[member, element]| Ok((member.to_bytes(), score(element)?))).collect()
+    }
 }
 
 pub(super) fn field(field: Vec<u8>, value: Vec<u8>, expires_at: Option<UnixMillis>) -> HashField {

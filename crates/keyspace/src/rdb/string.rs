@@ -15,6 +15,7 @@ const LENGTH_64: u8 = 0x81;
 const ENCODED: u8 = 0b1100_0000;
 
 /// Parses a canonical decimal that fits into 64 bits.
+#[inline]
 pub fn integer(value: &[u8]) -> Option<i64> {
     let digits = value.strip_prefix(b"-").unwrap_or(value);
     let is_canonical = match digits {

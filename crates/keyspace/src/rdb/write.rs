@@ -5,8 +5,9 @@ use super::listpack::Writer;
 use super::read::in_order;
 use super::string::{integer, write_number, write_string};
 use super::value::{HashField, StreamValue, Value};
-use super::{VERSION, VERSION_REDIS_8_8, filter, intset, module, stream, types};
+use super::{NODE_ELEMENT, NODE_PACKED, VERSION, VERSION_REDIS_8_8, filter, intset, module, stream, types};
 use base::UnixMillis;
+use resp::number::IntegerText;
 
 /// Collections within these limits on count and member size are packed. They are Redis's defaults, so Redis
 /// needn't convert what it loads.
@@ -16,6 +17,8 @@ const PACKED_MEMBER_BYTES_MAX: usize = 64;
 const INTEGERS_MAX: usize = 512;
 /// The size of a list's nodes; longer elements are nodes of their own.
 const NODE_BYTES_MAX: usize = 8192;
+/// The longest result of `short_scientific`: a sign, 15 digits, a point and an exponent such as `e-6`.
+const SCIENTIFIC_BYTES_MAX: usize = 20;
 
 /// Appends a value with its type.
 pub fn write_typed(to: &mut Vec<u8>, value: &Value) {
@@ -77,33 +80,34 @@ pub fn write_string_value(to: &mut Vec<u8>, value: &[u8]) {
 
 /// Appends a list, and returns its type.
 pub fn write_list<'a>(to: &mut Vec<u8>, elements: impl Iterator<Item = &'a [u8]> + Clone) -> u8 {
-    const ELEMENT: u64 = 1;
-    const PACKED: u64 = 2;
     let mut nodes: u64 = 0;
-    let mut body = Vec::new();
+    let start = to.len();
     let mut node = Writer::new();
     let flush = |node: &mut Writer, body: &mut Vec<u8>, nodes: &mut u64| {
         if !node.is_empty() {
             *nodes += 1;
-            write_number(body, PACKED);
+            write_number(body, NODE_PACKED);
             write_string(body, &std::mem::replace(node, Writer::new()).finish());
         }
     };
     for element in elements {
         if node.len_bytes() + element.len() > NODE_BYTES_MAX {
-            flush(&mut node, &mut body, &mut nodes);
+            flush(&mut node, to, &mut nodes);
         }
         if element.len() > NODE_BYTES_MAX {
             nodes += 1;
-            write_number(&mut body, ELEMENT);
-            write_string(&mut body, element);
+            write_number(to, NODE_ELEMENT);
+            write_string(to, element);
         } else {
             node.push(element);
         }
     }
-    flush(&mut node, &mut body, &mut nodes);
+    flush(&mut node, to, &mut nodes);
+    // The number of nodes precedes the nodes.
+    let end = to.len();
     write_number(to, nodes);
-    to.extend_from_slice(&body);
+    let count_bytes = to.len() - end;
+    to[start..].rotate_right(count_bytes);
     types::LIST_LISTPACKS
 }
 
@@ -214,7 +218,61 @@ fn push_score(packed: &mut Writer, score: f64) {
         packed.push_integer(whole);
     } else if score.is_infinite() {
         packed.push(if score > 0.0 { b"inf" } else { b"-inf" });
+    } else if let Some(text) = short_scientific(score, &mut [0; SCIENTIFIC_BYTES_MAX]) {
+        packed.push(text);
     } else {
         packed.push(format!("{score:e}").as_bytes());
+    }
+}
+
+/// Formats a score as `{:e}` does, but several times faster, if the score has only a few decimal places.
+/// Decimals of up to 15 digits all parse to different doubles, so such a decimal is the shortest one for its
+/// double.
+fn short_scientific(score: f64, buffer: &mut [u8; SCIENTIFIC_BYTES_MAX]) -> Option<&[u8]> {
+    let (scaled, places) = [(1e3, 3), (1e6, 6)].into_iter().find_map(|(scale, places)| {
+        let scaled = (score.abs() * scale + 0.5) as i64;
+        let is_exact = (1..10_i64.pow(15)).contains(&scaled) && scaled as f64 / scale == score.abs();
+        is_exact.then_some((scaled, places))
+    })?;
+    let digits = IntegerText::new(scaled);
+    let exponent = IntegerText::new(digits.as_bytes().len() as i64 - 1 - places);
+    let (first, fraction) = digits.as_bytes().split_first()?;
+    let fraction = &fraction[..fraction.iter().rposition(|digit| *digit != b'0').map_or(0, |last| last + 1)];
+    let mut length = 0;
+    let mut push = |byte: &u8| {
+        buffer[length] = *byte;
+        length += 1;
+    };
+    if score < 0.0 {
+        push(&b'-');
+    }
+    push(first);
+    if !fraction.is_empty() {
+        push(&b'.');
+    }
+    fraction.iter().for_each(&mut push);
+    push(&b'e');
+    exponent.as_bytes().iter().for_each(push);
+    Some(&buffer[..length])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_scores_are_formatted_like_all_others() {
+        let (mut rng, mut formatted) = (base::Rng::new(1), 0);
+        for _ in 0..200_000 {
+            let digits = 10_u64.pow(1 + rng.below(17) as u32);
+            let decimal = rng.below(digits) as f64 / 10_u64.pow(rng.below(9) as u32) as f64;
+            for score in [decimal, -decimal, decimal.next_up()] {
+                if let Some(text) = short_scientific(score, &mut [0; SCIENTIFIC_BYTES_MAX]) {
+                    assert_eq!(String::from_utf8_lossy(text), format!("{score:e}"));
+                    formatted += 1;
+                }
+            }
+        }
+        assert!(formatted > 100_000);
     }
 }

@@ -93,6 +93,18 @@ impl<T: TreeForm> Form<T> {
         self.rows_from(0)
     }
 
+    /// The elements of `Contents::part`, and the next cursor if there are more.
+    pub(crate) fn part_rows(&self, cursor: Cursor, budget_bytes: usize) -> (Vec<T::Row<'_>>, Option<Cursor>) {
+        let mut budget = Budget::new(budget_bytes);
+        let mut part =
+            Vec::with_capacity(self.count().saturating_sub(cursor.rank).min(budget.elements_max()));
+        let _ = self
+            .rows_from(cursor.rank)
+            .try_for_each(|row| budget.take(T::row_bytes(row)).then(|| part.push(row)));
+        let rank = cursor.rank + part.len();
+        (part, (rank < self.count()).then_some(Cursor { rank, ..cursor }))
+    }
+
     /// Converts to the tree form if necessary, and returns the tree.
     pub(crate) fn promote(&mut self, order: MemberOrder) -> &mut T {
         if let Form::Packed(packed) = self {
@@ -139,11 +151,8 @@ impl<T: TreeForm> Contents for Form<T> {
     }
 
     fn part(&self, cursor: Cursor, budget_bytes: usize) -> (Value, Option<Cursor>) {
-        let mut budget = Budget::new(budget_bytes);
-        let rows = self.rows_from(cursor.rank);
-        let part: Vec<_> = rows.take_while(|row| budget.take(T::row_bytes(*row))).collect();
-        let rank = cursor.rank + part.len();
-        (T::value(part), (rank < self.count()).then_some(Cursor { rank, ..cursor }))
+        let (rows, next) = self.part_rows(cursor, budget_bytes);
+        (T::value(rows), next)
     }
 
     fn load_part(&mut self, part: Value, order: MemberOrder) -> Result<(), BadChunk> {

@@ -106,7 +106,9 @@ impl Converter {
             self.counted.pop_front_if(|_| is_written);
             return Ok(());
         }
-        for piece in self.reader.read_chunk(chunk, |_, _| true).map_err(|why| why.to_string())? {
+        let mut reader = std::mem::take(&mut self.reader);
+        for piece in reader.read_chunk(chunk, |_, _| true).map_err(|why| why.to_string())? {
+            let piece = piece.map_err(|why| why.to_string())?;
             let whole = match piece.is_first && piece.is_last {
                 true => Some(piece.item),
                 false => self.count(piece, select),
@@ -117,7 +119,7 @@ impl Converter {
                 writer.key(&file_key(database, key)).map_err(|why| why.to_string())?;
             }
         }
-        self.next_chunk += 1;
+        (self.reader, self.next_chunk) = (reader, self.next_chunk + 1);
         Ok(())
     }
 
@@ -159,9 +161,8 @@ impl Counted {
     fn write_chunk(&mut self, chunk: &[u8], writer: &mut Writer) -> Result<bool, String> {
         self.next_chunk += 1;
         let is_wanted = |database, key: &[u8]| (database, key) == (self.name.0, &self.name.1);
-        for Piece { item, is_last, .. } in
-            self.reader.read_chunk(chunk, is_wanted).map_err(|why| why.to_string())?
-        {
+        for piece in self.reader.read_chunk(chunk, is_wanted).map_err(|why| why.to_string())? {
+            let Piece { item, is_last, .. } = piece.map_err(|why| why.to_string())?;
             let key = file_key(self.database, item);
             let encoder = match &mut self.encoder {
                 Some(encoder) => encoder,

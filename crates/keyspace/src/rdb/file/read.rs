@@ -9,6 +9,7 @@ use super::super::{
 };
 use super::{Item, Key, MAGIC, MAGIC_VALKEY, MAGIC_VALKEY_COMPRESSED, Skipped, opcodes};
 use base::UnixMillis;
+use std::cell::Cell;
 
 /// The first version with a checksum at the end.
 const VERSION_CHECKED: u16 = 5;
@@ -29,7 +30,9 @@ pub struct Reader {
     /// No more bytes will come.
     finished: bool,
     state: State,
-    checksum: Checksum,
+    /// The checksum of the file up to some offset in `bytes`, and that offset. The checksum is extended only
+    /// on demand, because it is far cheaper for a long run of bytes than for each item.
+    summed: Cell<(Checksum, usize)>,
     database: u64,
     meta: KeyMeta,
     templates: Templates,
@@ -108,7 +111,7 @@ impl Reader {
             wanted: 1,
             finished: false,
             state: State::Header,
-            checksum: Checksum::default(),
+            summed: Cell::default(),
             database: 0,
             meta: KeyMeta::default(),
             templates: Templates::default(),
@@ -122,7 +125,7 @@ impl Reader {
     pub fn resume(checkpoint: Checkpoint) -> Self {
         Self {
             state: State::Items { version: checkpoint.version },
-            checksum: Checksum::resume(checkpoint.checksum),
+            summed: Cell::new((Checksum::resume(checkpoint.checksum), 0)),
             database: checkpoint.database,
             position: checkpoint.position,
             ..Self::new()
@@ -149,7 +152,7 @@ impl Reader {
             position: self.position,
             version,
             database: self.database,
-            checksum: self.checksum.finish(),
+            checksum: self.checksum().finish(),
         })
     }
 
@@ -160,6 +163,7 @@ impl Reader {
 
     /// Adds the next bytes of the file.
     pub fn feed(&mut self, chunk: &[u8]) {
+        self.summed.set((self.checksum(), 0));
         self.bytes.drain(..self.start);
         self.start = 0;
         self.bytes.extend_from_slice(chunk);
@@ -214,12 +218,11 @@ impl Reader {
             let (taken, _) = waiting.split_at(waiting.len() - rest.len());
             let before = matches!(step, Step::Open { .. }).then(|| self.checkpoint()).flatten();
             if let Step::End { checksum } = step {
-                self.checksum.update(&taken[..1]);
-                if checksum != 0 && checksum != self.checksum.finish() {
+                let mut actual = self.checksum();
+                actual.update(&taken[..1]);
+                if checksum != 0 && checksum != actual.finish() {
                     return Err(BadValue::Checksum);
                 }
-            } else {
-                self.checksum.update(taken);
             }
             self.start += taken.len();
             self.position += taken.len() as u64;
@@ -228,6 +231,14 @@ impl Reader {
                 return Ok(Some(piece));
             }
         }
+    }
+
+    /// The checksum of the bytes that have been consumed.
+    fn checksum(&self) -> Checksum {
+        let (mut checksum, offset) = self.summed.get();
+        checksum.update(&self.bytes[offset..self.start]);
+        self.summed.set((checksum, self.start));
+        checksum
     }
 
     /// Takes the next step from the front: a piece of the open key, an item, or the start of a large value.

@@ -260,6 +260,12 @@ impl Reader {
         self.stage != Stage::Start
     }
 
+    /// The length that an incomplete command will have at the end of its current argument, as the client has
+    /// declared it. Zero if the input doesn't end within an argument.
+    pub fn declared_bytes(&self) -> usize {
+        if let Stage::Body { length } = self.stage { self.at + length + 2 } else { 0 }
+    }
+
     /// The command's number of arguments, including its name.
     pub fn len(&self) -> usize {
         self.spans.len()

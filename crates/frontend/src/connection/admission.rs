@@ -149,7 +149,7 @@ impl Admission {
 
     /// Whether this node has a memory cap.
     #[inline]
-    fn is_capped(&self) -> bool {
+    pub(super) fn is_capped(&self) -> bool {
         self.small_reply_bytes < u64::MAX
     }
 

@@ -1,8 +1,8 @@
 //! Accepts and closes connections, parses their input into commands, and applies backpressure when too many
 //! commands are pending.
 
-use super::Connections;
 use super::admission::Turn;
+use super::{Client, Connections};
 use crate::auth::PROTECTED_MODE_ERROR;
 use crate::dispatch::order::look_ahead;
 use crate::frontend::Frontend;
@@ -20,9 +20,25 @@ const SUSPENDED_BYTES_MAX: usize = 1 << 20;
 /// The input that is buffered for a client in an admission queue. It is small, since all clients may queue.
 const WAITING_BYTES_MAX: usize = 16 << 10;
 
+/// The input buffer grows to at most this multiple of its contents, whatever length a client declares.
+const INPUT_GROWTH_MAX: usize = 16;
+/// The read that completes a long argument may bring about this many bytes of the next commands.
+const READ_BYTES: usize = 64 << 10;
+
 const TOO_MUCH_BEHIND_BLOCKED: &[u8] =
     b"-OOM the blocking command was ended without an effect: the node can't hold \
     the commands that were sent behind it. Wait for its reply before you send more\r\n";
+
+impl Client {
+    /// Makes room for `added` bytes of input, and for the rest of the argument that they continue. A long
+    /// argument is otherwise copied each time that the buffer doubles.
+    fn reserve_argument(&mut self, added: usize) {
+        let (filled, declared) = (self.input.len() + added, self.reader.declared_bytes());
+        if filled > self.input.capacity() && declared > filled {
+            self.input.reserve((declared + READ_BYTES).min(filled * INPUT_GROWTH_MAX) - self.input.len());
+        }
+    }
+}
 
 impl Connections {
     pub(super) fn stop_reading(&mut self, env: &mut Env, connection: ConnectionId) {
@@ -88,6 +104,7 @@ impl Frontend<'_> {
         if self.connections.refusals.closes_on_input(id) {
             return self.invalidator().close_after_reply(connection);
         }
+        let is_capped = self.connections.admission.is_capped();
         let Some(client) = self.connections.get(connection) else { return };
         if client.closing {
             return;
@@ -110,6 +127,10 @@ impl Frontend<'_> {
             }
             self.admitter().limit_input(connection);
         } else {
+            // Under a memory cap, only the bytes that have arrived are reserved.
+            if !is_capped {
+                client.reserve_argument(bytes.len());
+            }
             client.input.extend_from_slice(&bytes);
             self.parse_input(connection);
         }

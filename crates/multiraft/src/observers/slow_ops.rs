@@ -2,7 +2,6 @@
 
 use super::Observers;
 use crate::shared::Context;
-use crate::submit::encoded;
 use base::{GroupId, Index, Time};
 use bytes::Bytes;
 use env::Env;
@@ -23,15 +22,26 @@ impl Observers {
         timeline: &[(Time, Kind, u64)],
     ) {
         if let Some(ticket) = slow_client(env, waiter) {
-            let event = |(at, kind, number): &(Time, Kind, u64)| TraceEvent {
-                after: at.since(ticket.since()),
-                node: env.me(),
-                group: Some(group),
-                kind: *kind,
-                number: *number,
-            };
-            self.slow_ops.push((ticket, Bytes::copy_from_slice(op), timeline.iter().map(event).collect()));
+            self.push_slow(env, group, ticket, Bytes::copy_from_slice(op), timeline);
         }
+    }
+
+    fn push_slow(
+        &mut self,
+        env: &Env,
+        group: GroupId,
+        ticket: ReplyTicket,
+        op: Bytes,
+        timeline: &[(Time, Kind, u64)],
+    ) {
+        let event = |(at, kind, number): &(Time, Kind, u64)| TraceEvent {
+            after: at.since(ticket.since()),
+            node: env.me(),
+            group: Some(group),
+            kind: *kind,
+            number: *number,
+        };
+        self.slow_ops.push((ticket, op, timeline.iter().map(event).collect()));
     }
 
     /// Queues a slow large write for the slow log. The write's bytes are shared, not copied.
@@ -51,7 +61,7 @@ fn slow_client(env: &Env, waiter: Waiter) -> Option<ReplyTicket> {
 /// proposal time and log index.
 pub(crate) fn record_slow_batch(
     cx: &mut Context,
-    batch: &[u8],
+    batch: &Bytes,
     waiters: &[Waiter],
     proposed: (GroupId, Time, Index),
 ) {
@@ -63,11 +73,11 @@ pub(crate) fn record_slow_batch(
     }
     let Ok(mut reader) = BatchReader::new(batch) else { return };
     for waiter in waiters {
-        let Ok(Some((_, op))) = reader.next() else { return };
-        if is_slow(waiter) {
+        let Ok(op) = reader.next_encoded() else { return };
+        if let Some(ticket) = slow_client(env, *waiter) {
             let (group, since, index) = proposed;
             let events = [(since, Kind::Proposed, index.0), (env.now(), Kind::Committed, index.0)];
-            observers.record_slow(env, group, *waiter, &encoded(&op), &events);
+            observers.push_slow(env, group, ticket, batch.slice_ref(op), &events);
         }
     }
 }

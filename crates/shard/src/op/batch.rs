@@ -23,6 +23,8 @@ pub(super) const HEADER_BYTES: usize = 17;
 #[derive(Debug, Default)]
 pub struct BatchWriter {
     bytes: Vec<u8>,
+    /// The size of the recent batches. A batch begins with that much room, because growing would copy it.
+    expected_bytes: usize,
 }
 
 impl BatchWriter {
@@ -55,6 +57,7 @@ impl BatchWriter {
 
     fn begin(&mut self, request_id: Option<RequestId>) {
         if self.bytes.is_empty() {
+            self.bytes.reserve(self.expected_bytes + self.expected_bytes / 4);
             self.bytes.resize(HEADER_BYTES, 0);
         }
         match request_id {
@@ -68,10 +71,14 @@ impl BatchWriter {
 
     /// Finishes the batch with the leader's time and the seed of its random choices, and starts an empty one.
     pub fn finish(&mut self, time: UnixMillis, seed: u64) -> Vec<u8> {
-        let capacity = self.bytes.len();
-        let mut bytes = std::mem::replace(&mut self.bytes, Vec::with_capacity(capacity.min(64 << 10)));
+        let mut bytes = std::mem::take(&mut self.bytes);
         if bytes.is_empty() {
             bytes.resize(HEADER_BYTES, 0);
+        }
+        self.expected_bytes = bytes.len().max(self.expected_bytes - self.expected_bytes / 8);
+        // The log's cache counts only an entry's length.
+        if bytes.capacity() > 2 * bytes.len() + GRANT_BYTES {
+            bytes = bytes.as_slice().to_vec();
         }
         bytes[0] = VERSION;
         bytes[1..9].copy_from_slice(&time.0.to_le_bytes());
@@ -135,13 +142,26 @@ impl<'a> BatchReader<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let request_id = match byte(&mut self.rest)? {
-            0 => None,
-            1 => Some(decode_request_id(&mut self.rest)?),
-            _ => return Err(BadBatch("an operation's request id")),
-        };
+        let request_id = self.take_request_id()?;
         let op = decode_op(&mut self.rest)?;
         Ok(Some((request_id, op)))
+    }
+
+    /// The next operation as [`encode_op`] wrote it. Fails at the end.
+    pub fn next_encoded(&mut self) -> Result<&'a [u8], BadBatch> {
+        self.take_request_id()?;
+        let start = self.rest;
+        decode_op(&mut self.rest)?;
+        Ok(&start[..start.len() - self.rest.len()])
+    }
+
+    #[inline]
+    fn take_request_id(&mut self) -> Result<Option<RequestId>, BadBatch> {
+        match byte(&mut self.rest)? {
+            0 => Ok(None),
+            1 => Ok(Some(decode_request_id(&mut self.rest)?)),
+            _ => Err(BadBatch("an operation's request id")),
+        }
     }
 }
 
@@ -149,4 +169,23 @@ impl<'a> BatchReader<'a> {
 pub fn seed_of(batch_seed: u64, position: u64) -> u64 {
     // The odd constant spreads neighbours over the whole range (Knuth's multiplicative hashing).
     batch_seed ^ position.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_batch_after_a_long_one_keeps_no_spare_memory() {
+        let mut writer = BatchWriter::default();
+        for length in [1 << 20, 10, 100_000, 1 << 20] {
+            let command = vec![7; length];
+            writer.push(None, &Op::Catalog(&command));
+            let batch = writer.finish(UnixMillis(1), 2);
+            assert!(batch.capacity() <= 2 * batch.len() + GRANT_BYTES);
+            let mut reader = BatchReader::new(&batch).expect("the batch is valid");
+            assert_eq!(reader.next_encoded().ok(), Some(&batch[HEADER_BYTES + 1..]));
+            assert!(reader.next_encoded().is_err());
+        }
+    }
 }

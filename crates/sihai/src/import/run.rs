@@ -387,7 +387,7 @@ impl<'a> Run<'a> {
             }
             Some(pool) => {
                 let sent = keys.is_empty() || {
-                    let batch = Batch { number, database: self.database, keys, as_mset: false };
+                    let batch = Batch { number, database: self.database, keys };
                     pool.send(batch)
                 };
                 self.pending.push_back(pending);

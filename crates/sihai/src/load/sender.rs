@@ -24,6 +24,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 mod assembly;
+mod strings;
 
 /// The timeout for one reply. By default a node replies within five seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,6 +46,12 @@ pub enum Existing {
     /// Overwrite the existing key, and delete it before a large value is assembled, so that the node needs no
     /// room for both values.
     Discard,
+}
+
+impl Existing {
+    fn replaces(self) -> bool {
+        matches!(self, Self::Replace | Self::Discard)
+    }
 }
 
 /// The node to import into, and the import's policy.
@@ -83,9 +90,6 @@ pub struct Batch {
     pub database: u64,
     /// The keys.
     pub keys: Vec<Key<HeldValue>>,
-    /// Whether all keys are small strings without a TTL that may replace existing keys, so that one MSET
-    /// writes them.
-    pub as_mset: bool,
 }
 
 /// The result of a batch.
@@ -123,6 +127,7 @@ impl SenderPool {
                 stop: stop.clone(),
                 request: Vec::new(),
                 resent: Vec::new(),
+                refuses_strings: None,
             };
             let (waiting, room, results) = (waiting.clone(), room.clone(), results.clone());
             std::thread::Builder::new()
@@ -180,6 +185,8 @@ struct Worker {
     request: Vec<u8>,
     /// [`BatchResult::resent`] of the current batch.
     resent: Vec<Vec<u8>>,
+    /// The database in which a write of several strings has failed, and would probably fail again.
+    refuses_strings: Option<u64>,
 }
 
 /// A key that isn't confirmed yet.
@@ -215,7 +222,7 @@ impl Worker {
             let bytes: usize = batch.keys.iter().map(|it| it.key.len() + it.value.approximate_bytes()).sum();
             let Ok(mut room) = room.lock() else { return };
             let _alone = (!room.reserve(&self.target, bytes as u64)).then_some(room);
-            let outcome = if batch.as_mset { self.deliver_mset(&batch) } else { self.deliver(&batch) };
+            let outcome = self.deliver(&batch);
             let resent = std::mem::take(&mut self.resent);
             if results.send(BatchResult { number: batch.number, outcome, resent }).is_err() {
                 return;
@@ -223,28 +230,8 @@ impl Worker {
         }
     }
 
-    fn deliver_mset(&mut self, batch: &Batch) -> Result<Counts, Failure> {
-        let mut args: Vec<&[u8]> = vec![b"MSET"];
-        for key in &batch.keys {
-            let HeldValue::Whole(Value::String(value)) = &key.value else { return self.deliver(batch) };
-            args.extend([&key.key[..], value]);
-        }
-        let commands = [args];
-        self.retry(|worker, _| {
-            worker.prepare(batch.database)?;
-            let replies = worker.call_all(&commands)?;
-            let Some(error) = replies[0].error() else {
-                return Ok(Counts { imported: batch.keys.len() as u64, ..Counts::default() });
-            };
-            let address = &worker.target.address;
-            Err(Failure::explained(address, &error, || {
-                format!("keys of database {} weren't taken by {address}: {error}", batch.database)
-            }))
-        })
-    }
-
     fn deliver(&mut self, batch: &Batch) -> Result<Counts, Failure> {
-        let replace = matches!(self.target.existing, Existing::Replace | Existing::Discard);
+        let replace = self.target.existing.replaces();
         let mut counts = Counts::default();
         let mut items = Vec::with_capacity(batch.keys.len());
         for (at, key) in batch.keys.iter().enumerate() {
@@ -253,7 +240,11 @@ impl Worker {
         }
         let staging_keys = items.iter().filter_map(|item| item.plan.assembly.as_ref());
         let deletions = Vec::from_iter(staging_keys.map(|assembly| to_command(&[b"DEL", &assembly.name])));
+        let mut is_first_attempt = true;
         let delivered = self.retry(|worker, deadline| {
+            if std::mem::take(&mut is_first_attempt) {
+                worker.write_strings(batch, &mut items, &mut counts)?;
+            }
             let before = items.len();
             let result = worker.attempt(batch, &mut items, &mut counts);
             if items.len() < before {

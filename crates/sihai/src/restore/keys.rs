@@ -6,7 +6,6 @@ use crate::endpoint::Endpoint;
 use crate::load::held::HeldValue;
 use crate::load::sender::{Batch, Existing, SenderPool, Target};
 use backup::AssembledKey;
-use base::database::Kind;
 use client::connection::Credentials;
 use client::retry::Failure;
 use keyspace::rdb::file::Key;
@@ -26,8 +25,8 @@ pub(super) struct KeySender<'a> {
     /// The connection pools, each with the number of its unanswered batches. The map's key is the node that a
     /// pool must use, or `None` for consistent databases, which may use any node.
     pools: BTreeMap<Option<&'a Endpoint>, (SenderPool, usize)>,
-    /// The keys that wait, by database and by whether MSET can write them.
-    batches: BTreeMap<(u32, bool), Pending<'a>>,
+    /// The keys that wait, by database.
+    batches: BTreeMap<u32, Pending<'a>>,
     /// Whether a batch has failed because one request was too large for a node's memory cap.
     pub(super) was_too_large: bool,
 }
@@ -51,8 +50,7 @@ impl<'a> KeySender<'a> {
         AssembledKey { key, value, expires_at, .. }: AssembledKey<HeldValue>,
     ) -> Result<(), String> {
         let (index, size) = (destination.number(), key.len() + value.approximate_bytes());
-        let class = (index, value.kind() == Kind::String && expires_at.is_none() && size < BATCH_BYTES);
-        let batch = self.batches.entry(class).or_insert(Pending { destination, keys: Vec::new(), bytes: 0 });
+        let batch = self.batches.entry(index).or_insert(Pending { destination, keys: Vec::new(), bytes: 0 });
         batch.keys.push(Key {
             database: index.into(),
             key,
@@ -62,13 +60,13 @@ impl<'a> KeySender<'a> {
             frequency: None,
         });
         batch.bytes += size;
-        if batch.keys.len() >= BATCH_KEYS || batch.bytes >= BATCH_BYTES { self.send(class) } else { Ok(()) }
+        if batch.keys.len() >= BATCH_KEYS || batch.bytes >= BATCH_BYTES { self.send(index) } else { Ok(()) }
     }
 
     /// Waits until all keys so far are acknowledged.
     pub(super) fn flush(&mut self) -> Result<(), String> {
-        while let Some(&class) = self.batches.keys().next() {
-            self.send(class)?;
+        while let Some(&index) = self.batches.keys().next() {
+            self.send(index)?;
         }
         for (pool, unanswered) in self.pools.values_mut() {
             for _ in 0..std::mem::take(unanswered) {
@@ -81,8 +79,8 @@ impl<'a> KeySender<'a> {
         Ok(())
     }
 
-    fn send(&mut self, class @ (index, as_mset): (u32, bool)) -> Result<(), String> {
-        let Some(Pending { destination, keys, .. }) = self.batches.remove(&class) else { return Ok(()) };
+    fn send(&mut self, index: u32) -> Result<(), String> {
+        let Some(Pending { destination, keys, .. }) = self.batches.remove(&index) else { return Ok(()) };
         let gateways = &destination.gateways;
         let (pool, unanswered) =
             match self.pools.entry((!destination.is_consistent).then(|| gateways.current())) {
@@ -99,7 +97,7 @@ impl<'a> KeySender<'a> {
                     vacant.insert((pool.map_err(|error| format!("no thread can be started: {error}"))?, 0))
                 }
             };
-        let is_queued = pool.send(Batch { number: 0, database: index.into(), keys, as_mset });
+        let is_queued = pool.send(Batch { number: 0, database: index.into(), keys });
         *unanswered += 1;
         while let Some(result) = pool.try_result() {
             *unanswered -= 1;

@@ -69,12 +69,7 @@ fn send(address: &str, key: &Key, resumed: bool) -> Result<Counts, String> {
     let (gateways, credentials) = (Gateways::only(Endpoint::unchecked(address)), Default::default());
     let target = Target { address: address.into(), gateways, credentials, existing: Existing::Fail, resumed };
     let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
-    assert!(pool.send(Batch {
-        number: 0,
-        database: 0,
-        keys: vec![key.clone().map(HeldValue::Whole)],
-        as_mset: false
-    }));
+    assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone().map(HeldValue::Whole)] }));
     pool.finish();
     pool.wait_result().expect("something comes of it").outcome.map_err(String::from)
 }
@@ -244,4 +239,59 @@ fn the_origin_gets_acks_while_keys_are_in_flight() {
     let output = run(&["import", "--addr", &address, "--from", &url, "--follow"]);
     assert!(output.err.contains("hung up at offset 100"), "{}", output.err);
     served.join().expect("it served");
+}
+
+/// Imports these strings into a mock node that answers MSETNX with `reply`, and says that the key `b` exists.
+/// Returns the result, and the names of the writes that the node has received.
+fn send_strings(
+    names: &[&str],
+    existing: Existing,
+    reply: &'static str,
+) -> (Result<Counts, String>, Vec<String>) {
+    let writes = Arc::new(Mutex::new(Vec::new()));
+    let received = writes.clone();
+    let address = mock_node(move |args| {
+        if args[0].starts_with("MSET") || args[0] == "RESTORE" {
+            received.lock().expect("nobody panics with it").push(args[0].clone());
+        }
+        match args[0].as_str() {
+            "MSETNX" => reply.into(),
+            "RESTORE" if args[1] == "b" => "-BUSYKEY Target key name already exists.\r\n".into(),
+            "DUMP" => "-ERR the key is compared\r\n".into(),
+            _ => "+OK\r\n".into(),
+        }
+    });
+    let (gateways, credentials) = (Gateways::only(Endpoint::unchecked(&address)), Default::default());
+    let target = Target { address, gateways, credentials, existing, resumed: false };
+    let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
+    let keys = names.iter().map(|name| key(0, name, string("v")).map(HeldValue::Whole)).collect();
+    assert!(pool.send(Batch { number: 0, database: 0, keys }));
+    pool.finish();
+    let outcome = pool.wait_result().expect("something comes of it").outcome.map_err(String::from);
+    let writes = writes.lock().expect("nobody panics with it").clone();
+    (outcome, writes)
+}
+
+#[test]
+fn strings_are_written_together_and_restored_one_by_one_if_that_fails() {
+    let counts = |(outcome, writes): (Result<Counts, String>, Vec<String>)| {
+        let counts = outcome.expect("the batch succeeds");
+        (counts.imported, counts.kept, writes.join(" "))
+    };
+    assert_eq!(counts(send_strings(&["a", "b"], Existing::Fail, ":1\r\n")), (2, 0, "MSETNX".into()));
+    assert_eq!(counts(send_strings(&["a", "b"], Existing::Replace, "")), (2, 0, "MSET".into()));
+    for refusal in [":0\r\n", "-NOPERM no\r\n", "-TRYAGAIN later\r\n"] {
+        let sent = send_strings(&["a", "b"], Existing::Keep, refusal);
+        assert_eq!(counts(sent), (1, 1, "MSETNX RESTORE RESTORE".into()), "{refusal}");
+    }
+    let repeated = send_strings(&["a", "a"], Existing::Fail, ":1\r\n");
+    assert_eq!(repeated.1, ["RESTORE", "RESTORE"]);
+}
+
+#[test]
+fn strings_are_compared_only_if_their_write_has_an_unknown_outcome() {
+    for (reply, phrase) in [("-UNKNOWN outcome\r\n", "the key is compared"), (":0\r\n", "exists already")] {
+        let error = send_strings(&["a", "b"], Existing::Fail, reply).0.expect_err("the key b exists");
+        assert!(error.contains(phrase), "{error}");
+    }
 }

@@ -21,6 +21,10 @@ SMALL, LARGE = (15, 25), (90_000, 110_000)
 FIELDS, MEMBERS = "HSET <key> | <member> <value>", "SADD <key> | <fresh>"
 ELEMENTS, SCORES = "RPUSH <key> | <value>", "ZADD <key> | <number> <fresh>"
 LARGE_SETS = DataSet("a member of a large set", MEMBERS, 6, LARGE)
+SMALL_SETS = DataSet("a member of a small set", MEMBERS, 40_000, SMALL)
+SMALL_HASHES = DataSet("a field of a small hash", FIELDS, 40_000, SMALL)
+LARGE_HASHES = DataSet("a field of a large hash", FIELDS, 6, LARGE, (8, 16))
+LARGE_SORTED_SETS = DataSet("a member of a large sorted set", SCORES, 4, LARGE)
 SHORT_STRINGS = DataSet("a short string", SET, 400_000, value_bytes=(12, 20))
 # Each data set is large enough that the servers' buffers are a small part of the growth.
 TYPES = [
@@ -28,16 +32,16 @@ TYPES = [
     replace(SHORT_STRINGS, name="a short string with a TTL", fill=f"{SET} EX <number>"),
     DataSet("a counter", "SET <key> <number>", 400_000),
     DataSet("a string of 1 kB", SET, 50_000, value_bytes=(800, 1200)),
-    DataSet("a field of a small hash", FIELDS, 40_000, SMALL),
-    DataSet("a field of a large hash", FIELDS, 6, LARGE, (8, 16)),
+    SMALL_HASHES,
+    LARGE_HASHES,
     DataSet("a field with a TTL", "HSETEX <key> EX <number> FIELDS 1 <member> <value>", 3, LARGE),
     DataSet("an element of a small list", ELEMENTS, 60_000, SMALL, (6, 14)),
     DataSet("an element of a large list", ELEMENTS, 15, LARGE, (6, 14)),
     DataSet("an integer in a set of 400", "SADD <key> | <index>", 5000, (380, 420)),
-    DataSet("a member of a small set", MEMBERS, 40_000, SMALL),
+    SMALL_SETS,
     LARGE_SETS,
     DataSet("a member of a small sorted set", SCORES, 40_000, SMALL),
-    DataSet("a member of a large sorted set", SCORES, 4, LARGE),
+    LARGE_SORTED_SETS,
     DataSet("a stream entry of three fields", f"XADD <key> <serial>-1 {ENTRY}", 4, LARGE, (6, 14)),
     DataSet("a member of a sparse HyperLogLog", "PFADD <key> | <fresh>", 10_000, (80, 120)),
     # Pages of zeros that were never written aren't resident, so the bitmaps have contents.
@@ -46,6 +50,7 @@ TYPES = [
     DataSet("a Bloom filter for 10,000 items", "BF.RESERVE <key> 0.01 10000 ; BF.ADD <key> <value>", 3000),
     available(replace(SHORT_STRINGS, keys=200_000)),
     available(replace(LARGE_SETS, keys=4)),
+    *map(available, (SMALL_SETS, SMALL_HASHES, LARGE_HASHES, LARGE_SORTED_SETS)),
 ]
 
 

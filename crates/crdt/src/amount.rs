@@ -22,6 +22,8 @@ const DECIMALS: usize = 17;
 const ONE: u64 = 100_000_000_000_000_000;
 /// A number with more digits never fits.
 const DIGITS_MAX: i64 = 76;
+/// An integer with at most this many digits fits into an `i64`.
+const INTEGER_DIGITS_MAX: usize = 18;
 /// Larger exponents could only mean zero or overflow, and are rejected.
 const POWER_MAX: u64 = 10_000;
 /// Mask of a double's fraction bits.
@@ -65,6 +67,11 @@ fn read_text(text: &[u8]) -> Option<I256> {
         [b'+', rest @ ..] => (false, rest),
         rest => (false, rest),
     };
+    // INCR gets here with short integers, which need no wide arithmetic.
+    if (1..=INTEGER_DIGITS_MAX).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
+        let integer = text.iter().fold(0, |sum: i64, digit| sum * 10 + i64::from(digit - b'0'));
+        return I256::from(integer).mul_add(ONE, 0).map(|number| signed(is_negative, number));
+    }
     let end = text.iter().position(|char| matches!(char, b'e' | b'E')).unwrap_or(text.len());
     let (mantissa, power) = text.split_at(end);
     let power: i64 = match power {

@@ -7,14 +7,13 @@
 //! docs/decisions/0026-strings-kept-once.md.
 
 use crate::data::{DatabaseState, Location, Position};
-use crate::element::{Element, Elements, Payload, dots, put_origin, take_origin, take_u64};
+use crate::element::{Element, Elements, PartElements, Payload, dots, put_origin, take_origin, take_u64};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::indexes::Due;
 use crate::inline_bytes::InlineBytes;
 use crate::snapshot::BadChunk;
 use crate::store::Store;
-use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{put_varint, take, varint};
@@ -86,7 +85,7 @@ fn try_read(
     while !annotation.is_empty() {
         let (dot, header, has_value) = take_element(&mut annotation)?;
         elements
-            .push(Element { dot, payload: InlineBytes::concat(header, if has_value { value } else { &[] }) });
+            .push(Element { dot, payload: InlineBytes::join([header, if has_value { value } else { &[] }]) });
     }
     Ok(())
 }
@@ -245,7 +244,7 @@ impl Store {
 }
 
 /// A part's position, key, name and elements.
-pub(crate) type PartEntry<'a> = (Position, &'a [u8], Part<'a>, Cow<'a, [Element]>);
+pub(crate) type PartEntry<'a> = (Position, &'a [u8], Part<'a>, PartElements<'a>);
 
 impl DatabaseState {
     /// The annotated strings from `first` to `last`, in order.
@@ -267,15 +266,15 @@ impl DatabaseState {
         let found = |(at, annotated): (Position, AnnotatedString<'a>)| {
             let mut elements = Elements::new();
             read(annotated, &mut elements);
-            (at, annotated.key, Part::String, Cow::Owned(elements.into_vec()))
+            (at, annotated.key, Part::String, PartElements::Owned(elements))
         };
         let mut annotated = self.annotated((first, last), annotations).map(found).peekable();
         let mut others = self.parts_of_entries(first, last).peekable();
         core::iter::from_fn(move || {
             let other = others.peek().map(|(at, key, ..)| (at.key(), *key));
-            annotated.next_if(|(at, key, ..)| other.is_none_or(|other| (at.key(), *key) < other)).or_else(
-                || others.next().map(|(at, key, part, elements)| (at, key, part, Cow::Borrowed(elements))),
-            )
+            annotated
+                .next_if(|(at, key, ..)| other.is_none_or(|other| (at.key(), *key) < other))
+                .or_else(|| others.next())
         })
     }
 }

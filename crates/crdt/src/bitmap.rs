@@ -136,7 +136,7 @@ pub(crate) fn block<'a>(
 pub(crate) fn whole(entry: &Entry, value: &[u8]) -> Vec<u8> {
     let mut all = value.to_vec();
     for (name, elements) in entry.parts_of(Kind::String) {
-        let (start, block) = (start_of(name), block(entry, value, name, elements));
+        let (start, block) = (start_of(name), block(entry, value, name, elements.iter()));
         if !block.is_empty() {
             all.resize(all.len().max(start + block.len()), 0);
             all[start..start + block.len()].copy_from_slice(&block);
@@ -169,7 +169,8 @@ impl Store {
             mask: Some(&mask[..length]),
         };
         let (value, stamp) = (change.encode(), self.stamp(target.now));
-        let covered = self.elements(loc).iter().filter(|earlier| change.covers(&Change::of(earlier).1));
+        let elements = self.elements(loc);
+        let covered = elements.iter().filter(|earlier| change.covers(&Change::of(earlier).1));
         let mut edit = Edit { removed: covered.map(|element| element.dot).collect(), ..Edit::default() };
         let ttl = target.ttl(self.origin, || self.elements(loc));
         edit.new.push(Payload { ttl, content: Content::Register(Register { stamp, value: &value }) });
@@ -236,8 +237,8 @@ impl Store {
             .map(Touched::location)
             .filter(|loc| matches!(loc.part, Part::Bits(_)));
         let dots: BTreeSet<_> = match changed {
-            Some(_) => blocks.flat_map(|loc| deleted_in(self.elements(loc))).collect(),
-            None => entry.parts_of(Kind::String).flat_map(|(_, elements)| deleted_in(elements)).collect(),
+            Some(_) => blocks.flat_map(|loc| deleted_in(&self.elements(loc))).collect(),
+            None => entry.parts_of(Kind::String).flat_map(|(_, elements)| deleted_in(&elements)).collect(),
         };
         !dots.is_empty() && self.remove_matching(loc, |element| dots.contains(&element.dot))
     }

@@ -176,6 +176,15 @@ pub(crate) fn effective_ttl(elements: &[Element]) -> Ttl {
 
 /// The generations of the elements that aren't deleted, each with the latest key deadline that they carry.
 pub(crate) fn carried_deadlines(elements: &[Element]) -> SmallVec<(Generation, Deadline), 2> {
+    let carried = |element: &Element| {
+        let Ttl { key, label, .. } = element.ttl();
+        (label.map_or(Generation::UNLABELLED, |label| label.generation), key)
+    };
+    match elements {
+        [] => return SmallVec::new(),
+        [one] if !one.is_counter() && !one.is_expiry() => return core::iter::once(carried(one)).collect(),
+        _ => {}
+    }
     let chains = if elements.iter().any(Element::has_baseline) { chains(elements) } else { Chains::new() };
     let is_dead = |element: &Element| match element.decode().content {
         Content::Counter(counter) => {
@@ -185,8 +194,7 @@ pub(crate) fn carried_deadlines(elements: &[Element]) -> SmallVec<(Generation, D
     };
     let mut all: SmallVec<(Generation, Deadline), 2> = SmallVec::new();
     for element in elements.iter().filter(|it| it.is_data() && (chains.is_empty() || !is_dead(it))) {
-        let Ttl { key, label, .. } = element.ttl();
-        let generation = label.map_or(Generation::UNLABELLED, |label| label.generation);
+        let (generation, key) = carried(element);
         match all.iter_mut().find(|(known, _)| *known == generation) {
             Some((_, latest)) => *latest = key.max(*latest),
             None => all.push((generation, key)),

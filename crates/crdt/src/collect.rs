@@ -190,7 +190,10 @@ impl Store {
             }
             if settled.contains(field) {
                 self.remove_ended_of_field(loc);
-                self.write(loc, &Edit { removed: field_ttl::orphans(self.elements(loc)), ..Edit::default() });
+                self.write(
+                    loc,
+                    &Edit { removed: field_ttl::orphans(&self.elements(loc)), ..Edit::default() },
+                );
             }
             self.materialize(loc, keyspace);
         }

@@ -14,10 +14,12 @@ pub struct CompactionCursor {
     pub(crate) part: PartCursor,
 }
 
-/// The next part of a key: the number of its collection, and the hash of its name.
+/// The next part of a key: the rank of its collection, and the hash of its name.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PartCursor {
-    pub(crate) collection: usize,
+    pub(crate) collection: u8,
+    /// Whether the collection's leaves have moved, so that only its long parts are left.
+    pub(crate) is_past_leaves: bool,
     pub(crate) name: u64,
 }
 

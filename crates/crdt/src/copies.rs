@@ -64,7 +64,7 @@ impl Store {
         self.separate_ended(loc.string(), None, time);
         if self.entry_of(loc).is_some_and(|entry| has_passed(entry.key_deadline())) {
             self.remove_expired_key(loc.string());
-        } else if matches!(loc.part, Part::Field(_)) && has_passed(field_ttl::deadline(self.elements(loc))) {
+        } else if matches!(loc.part, Part::Field(_)) && has_passed(field_ttl::deadline(&self.elements(loc))) {
             self.remove(loc.database, loc.key, loc.part);
         }
     }
@@ -138,7 +138,8 @@ impl Store {
         for IncomingCopies { part, deleted } in incoming {
             let loc = part.location();
             keyspace.with(loc.database, &mut |keyspace| self.unpack(loc, keyspace));
-            let copies = self.elements(loc).iter().filter(|it| deleted.contains(&identity(it)));
+            let elements = self.elements(loc);
+            let copies = elements.iter().filter(|it| deleted.contains(&identity(it)));
             let removed = Vec::from_iter(copies.map(|it| it.dot));
             if !removed.is_empty() {
                 base::mark!("copy_of_deleted_element_removed");

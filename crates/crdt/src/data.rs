@@ -5,12 +5,13 @@
 use crate::annotations::dots_in;
 use crate::bitmap::COMPACTED_FROM;
 use crate::compaction::CompactionCursor;
-use crate::element::{Element, Elements, dots};
+use crate::element::{Elements, PartElements, dots, heap_bytes};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::field_ttl::FieldDue;
 use crate::indexes::{Due, Indexes};
 use crate::name_map::{Hasher, Lookup, NameMap, prefetch_ref};
+use crate::part_map::PartMap;
 use alloc::vec::Vec;
 use base::database::annotations::Annotations;
 use base::{DatabaseId, Digest, Dot};
@@ -47,7 +48,14 @@ pub(crate) struct Location<'a> {
     pub(crate) at: Position,
 }
 
-impl Location<'_> {
+impl<'a> Location<'a> {
+    /// Another part of the same key.
+    #[inline]
+    pub(crate) fn with_part(self, part: Part<'a>, hasher: Hasher) -> Self {
+        let part_hash = if matches!(part, Part::String) { 0 } else { hasher.of(part.name()) };
+        Self { part, at: Position::new(self.at.key(), part_hash), ..self }
+    }
+
     /// The string part of the same key.
     #[inline]
     pub(crate) fn string(self) -> Self {
@@ -67,6 +75,9 @@ fn bucket_of(hash: u64) -> usize {
 #[derive(Clone, Debug)]
 pub(crate) struct DatabaseState {
     id: DatabaseId,
+    hasher: Hasher,
+    /// A reusable buffer for the row of a part.
+    row: Vec<u8>,
     keys: NameMap<Entry>,
     /// The number of annotated strings, which aren't in `keys`.
     annotated_len: usize,
@@ -110,9 +121,10 @@ impl Totals {
         elements: &Elements,
         is_added: bool,
     ) {
-        // The capacity doesn't count, because it can change without an edit.
-        let spilled = if elements.len() > Elements::inline_size() { size_of_val(&elements[..]) } else { 0 };
-        let bytes = spilled as u64 + elements.iter().map(Element::heap_bytes).sum::<u64>();
+        let bytes = match part {
+            Part::String => heap_bytes(elements),
+            _ => PartMap::bytes_of(part.name(), elements),
+        };
         self.memory_bytes = if is_added { self.memory_bytes + bytes } else { self.memory_bytes - bytes };
         self.update_digest(at, digest_of(database, at, part, dots(elements)), is_added);
     }
@@ -163,9 +175,11 @@ impl DatabaseState {
         self.keys.relocate(key, budget_bytes, |entry, budget_bytes| entry.relocate(part, budget_bytes))
     }
 
-    pub(crate) fn new(id: DatabaseId) -> Self {
+    pub(crate) fn new(id: DatabaseId, hasher: Hasher) -> Self {
         Self {
             id,
+            hasher,
+            row: Vec::new(),
             keys: NameMap::default(),
             annotated_len: 0,
             totals: Totals::default(),
@@ -209,7 +223,7 @@ impl DatabaseState {
     }
 
     /// Starts prefetching the entry and the bucket digest for this key hash.
-    pub(crate) fn prefetch(&self, hash: u64) -> Option<Lookup<'_, Entry>> {
+    pub(crate) fn prefetch(&self, hash: u64) -> Lookup<'_, Entry> {
         self.totals.digests.get(bucket_of(hash)).into_iter().for_each(prefetch_ref);
         self.keys.prefetch(hash)
     }
@@ -225,7 +239,7 @@ impl DatabaseState {
         Location { key, part, at, .. }: Location<'_>,
         edit: impl FnOnce(&mut Elements),
     ) {
-        let Self { id, keys, totals, indexes, .. } = self;
+        let Self { id, hasher, row, keys, totals, indexes, .. } = self;
         let hash = at.key();
         let entry = keys.get_or_default(hash, key);
         let key_bytes = NameMap::<Entry>::bytes_of(key);
@@ -234,7 +248,7 @@ impl DatabaseState {
         }
         let before = Due::of(entry);
         let mut field = None;
-        let growth = entry.edit(at.part(), part, |elements| {
+        let growth = entry.edit(at.part(), part, (*hasher, row), |elements| {
             totals.update(*id, at, part, elements, false);
             let before = matches!(part, Part::Field(_)).then(|| FieldDue::of(elements));
             edit(elements);
@@ -250,7 +264,7 @@ impl DatabaseState {
             totals.update(*id, at, part, elements, true);
         });
         totals.memory_bytes = totals.memory_bytes.saturating_add_signed(growth);
-        if let Some((before, after)) = field {
+        if let Some((before, after)) = field.filter(|(before, after)| before != after) {
             entry.index_field(at.part(), before, after);
             indexes.fields.replace(hash, before.at, after.at);
         }
@@ -294,7 +308,7 @@ impl DatabaseState {
             .map(|(at, annotated)| (at, digest_of(self.id, at, Part::String, dots_in(annotated.annotation))));
         let others = self.parts_of_entries(first, last);
         annotated
-            .chain(others.map(|(at, _, part, elements)| (at, digest_of(self.id, at, part, dots(elements)))))
+            .chain(others.map(|(at, _, part, elements)| (at, digest_of(self.id, at, part, dots(&elements)))))
     }
 
     /// Element counts by position from `first` to `last`, unordered. A bucket with at most `group_max`
@@ -343,7 +357,7 @@ impl DatabaseState {
         &self,
         first: Position,
         last: Position,
-    ) -> impl Iterator<Item = (Position, &[u8], Part<'_>, &[Element])> {
+    ) -> impl Iterator<Item = (Position, &[u8], Part<'_>, PartElements<'_>)> {
         self.keys(first.key(), last.key()).flat_map(move |(hash, key, entry)| {
             let from = if hash == first.key() { first.part() } else { 0 };
             let to = if hash == last.key() { last.part() } else { u64::MAX };
@@ -354,10 +368,10 @@ impl DatabaseState {
     }
 
     /// Panics if the derived state doesn't match the elements.
-    pub(crate) fn check(&self, hasher: &Hasher, annotations: &dyn Annotations) {
-        let mut rebuilt = DatabaseState::new(self.id);
+    pub(crate) fn check(&self, annotations: &dyn Annotations) {
+        let mut rebuilt = DatabaseState::new(self.id, self.hasher);
         for (at, key, _, elements) in self.parts(FULL_RANGE, annotations) {
-            base::invariant!("a key's position matches its hash", at.key() == hasher.of(key));
+            base::invariant!("a key's position matches its hash", at.key() == self.hasher.of(key));
             base::invariant!("elements are in order", elements.is_sorted_by(|a, b| a.dot < b.dot));
         }
         for (at, key, part, elements) in self.parts_of_entries(FULL_RANGE.0, FULL_RANGE.1) {

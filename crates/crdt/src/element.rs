@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{byte, put_varint, take, varint};
 use base::{Dot, NodeId, Origin};
+use core::ops::Deref;
 use smallvec::SmallVec;
 
 /// One element.
@@ -17,11 +18,39 @@ pub(crate) struct Element {
     /// The element's unique id.
     pub(crate) dot: Dot,
     /// The output of `Payload::encode`.
-    pub(crate) payload: InlineBytes,
+    pub(crate) payload: PayloadBytes,
 }
+
+/// An encoded payload. That of a member, a score or a short field needs no allocation.
+pub(crate) type PayloadBytes = InlineBytes<46>;
 
 /// The elements of one part of a key, sorted by dot.
 pub(crate) type Elements = SmallVec<Element, 1>;
+
+/// The elements of one part, to be read. They are owned if they were unpacked for this purpose.
+#[derive(Clone, Debug)]
+pub(crate) enum PartElements<'a> {
+    Borrowed(&'a [Element]),
+    Owned(Elements),
+}
+
+impl Default for PartElements<'_> {
+    fn default() -> Self {
+        Self::Borrowed(&[])
+    }
+}
+
+impl Deref for PartElements<'_> {
+    type Target = [Element];
+
+    #[inline]
+    fn deref(&self) -> &[Element] {
+        match self {
+            Self::Borrowed(elements) => elements,
+            Self::Owned(elements) => elements,
+        }
+    }
+}
 
 /// The decoded payload of an element.
 #[derive(Clone, Debug, PartialEq)]
@@ -182,9 +211,6 @@ const HAS_LABEL: u8 = 1 << 7;
 /// this byte, because a set member never has `IS_FOREIGN`.
 const COPY: u8 = IS_FOREIGN;
 
-/// Enough bytes for most counter payloads.
-const COUNTER_BYTES: usize = 64;
-
 #[inline]
 pub(crate) fn put_origin(to: &mut Vec<u8>, origin: Origin) {
     put_varint(to, u64::from(origin.node.0));
@@ -213,15 +239,42 @@ fn take_original(rest: &mut &[u8]) -> Result<Option<Dot>, DecodeError> {
 
 /// An encoded payload without the prefix of a copy.
 #[inline]
-fn body(mut payload: &[u8]) -> &[u8] {
-    take_original(&mut payload).expect("elements are validated on input");
-    payload
+fn body(payload: &[u8]) -> &[u8] {
+    if payload.first() == Some(&COPY) { split_copy(payload).1 } else { payload }
+}
+
+/// The dot of a copy's original, and the payload after that prefix.
+#[cold]
+fn split_copy(mut payload: &[u8]) -> (Option<Dot>, &[u8]) {
+    (take_original(&mut payload).expect("elements are validated on input"), payload)
 }
 
 /// Whether a payload that begins with these bytes may be a counter.
 #[inline]
 pub(crate) fn may_be_counter(header: &[u8]) -> bool {
     header.first().is_some_and(|head| head & KIND == COUNTER || *head == COPY)
+}
+
+/// Whether a payload that begins with these bytes is a register, and no copy.
+#[inline]
+pub(crate) fn is_register(header: &[u8]) -> bool {
+    header.first().is_some_and(|head| head & KIND == REGISTER)
+}
+
+/// The offset of the label in a payload. `None` if the payload has no label, or is a copy. Only the bytes
+/// before the label are read.
+#[inline]
+pub(crate) fn label_offset(payload: &[u8]) -> Option<usize> {
+    let (head, mut rest) = payload.split_first().filter(|(head, _)| *head & HAS_LABEL != 0)?;
+    Ttl::decode(head & !HAS_LABEL, &mut rest).expect("elements are validated on input");
+    Some(payload.len() - rest.len())
+}
+
+/// The memory that the elements of one part take outside their `Elements`. Spare capacity doesn't count,
+/// because it can change without an edit.
+pub(crate) fn heap_bytes(elements: &[Element]) -> u64 {
+    let spilled = if elements.len() > Elements::inline_size() { size_of_val(elements) } else { 0 };
+    spilled as u64 + elements.iter().map(|element| PayloadBytes::heap_bytes(&element.payload)).sum::<u64>()
 }
 
 /// The dots of these elements.
@@ -246,34 +299,33 @@ impl Register<'_> {
 
 impl<'a> Payload<'a> {
     /// Encodes the payload for an element whose dot belongs to `dot_origin`.
-    pub(crate) fn encode(&self, dot_origin: Origin) -> InlineBytes {
-        let ttl = self.ttl.bits();
-        let mut to = Vec::new();
+    pub(crate) fn encode(&self, dot_origin: Origin) -> PayloadBytes {
+        self.encode_with(dot_origin, &mut Vec::new())
+    }
+
+    /// Like `Payload::encode`, with a reusable buffer for the bytes that precede a value.
+    pub(crate) fn encode_with(&self, dot_origin: Origin, header: &mut Vec<u8>) -> PayloadBytes {
+        let (ttl, mut back) = (self.ttl.bits(), &[][..]);
+        header.clear();
         match &self.content {
             Content::Member if ttl == 0 => {}
             Content::Member => {
-                to.push(ttl);
-                self.ttl.encode(&mut to);
+                header.push(ttl);
+                self.ttl.encode(header);
             }
             Content::Register(Register { stamp, value }) => {
-                to.reserve_exact(
-                    value.len() + 9 + if ttl == 0 && stamp.origin == dot_origin { 0 } else { 48 },
-                );
-                Register::put_header(*stamp, self.ttl, dot_origin, &mut to);
-                to.extend_from_slice(value);
+                Register::put_header(*stamp, self.ttl, dot_origin, header);
+                back = value;
             }
-            Content::Counter(counter) => {
-                to.reserve(COUNTER_BYTES);
-                counter.encode(self.ttl, dot_origin, &mut to);
-            }
+            Content::Counter(counter) => counter.encode(self.ttl, dot_origin, header),
             Content::Expiry(ExpiryContent { replaced, seen }) => {
-                to.push(EXPIRY | ttl);
-                self.ttl.encode(&mut to);
-                put_varint(&mut to, replaced.0);
-                to.extend_from_slice(seen);
+                header.push(EXPIRY | ttl);
+                self.ttl.encode(header);
+                put_varint(header, replaced.0);
+                back = seen;
             }
         }
-        to.into()
+        InlineBytes::join([&header[..], back])
     }
 
     /// The inverse of `Payload::encode`.
@@ -373,13 +425,13 @@ impl Element {
         let mut prefix = Vec::from([COPY]);
         put_origin(&mut prefix, original.origin);
         put_varint(&mut prefix, original.sequence);
-        Self { dot, payload: InlineBytes::concat(&prefix, &payload.encode(dot.origin)) }
+        Self { dot, payload: InlineBytes::join([&prefix[..], &payload.encode(dot.origin)[..]]) }
     }
 
     /// The dot of the original, if this element is a copy.
     #[inline]
     pub(crate) fn original(&self) -> Option<Dot> {
-        take_original(&mut &self.payload[..]).expect("elements are validated on input")
+        if self.payload.first() == Some(&COPY) { split_copy(&self.payload).0 } else { None }
     }
 
     /// Decodes the payload, which was validated on input.
@@ -476,11 +528,6 @@ impl Element {
     pub(crate) fn is_baseline(&self) -> bool {
         self.has_baseline()
             && matches!(self.decode().content, Content::Counter(counter) if !counter.is_live())
-    }
-
-    /// The bytes that the element takes on the heap.
-    pub(crate) fn heap_bytes(&self) -> u64 {
-        InlineBytes::heap_bytes(&self.payload)
     }
 }
 

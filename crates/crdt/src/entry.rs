@@ -1,62 +1,43 @@
 //! `Entry`: the elements of one key, by part.
 
 use crate::cell;
+use crate::collection::{Collection, FieldIndexes};
 use crate::compaction::{PartCursor, relocate_elements};
-use crate::element::{Deadline, Element, Elements};
+use crate::element::{Deadline, Element, Elements, PartElements};
 use crate::encoding::{BITS, Part};
 use crate::field_ttl::{self, FieldDue};
 use crate::generation::Generation;
-use crate::indexes::TimeIndex;
-use crate::name_map::NameMap;
+use crate::name_map::Hasher;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::UnixMillis;
 use base::database::Kind;
-use smallvec::SmallVec;
 
-/// The types that have named parts, each with its parts' tag. A string's named parts are its blocks of bits.
+/// The types that have named parts by rank, each with its parts' tag. A string's named parts are its blocks
+/// of bits.
 const COLLECTIONS: [(Kind, u8); 4] =
     [(Kind::String, BITS), (Kind::Hash, 1), (Kind::Set, 2), (Kind::SortedSet, 3)];
 
-/// The fixed memory overhead of a key with collections.
-const COLLECTIONS_BYTES: i64 = size_of::<[Collection; 4]>() as i64 + 16;
+/// The fixed memory of a collection, with the spare capacity of its first leaf.
+const COLLECTION_BYTES: i64 = size_of::<Collection>() as i64 + 32;
 
 /// The elements of one key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entry {
     string: Elements,
-    /// The key's named parts by type, in the order of `COLLECTIONS`.
-    collections: Option<Box<[Collection; 4]>>,
+    /// The key's named parts by type, in the order of their ranks. No collection is empty.
+    collections: Box<[Collection]>,
 }
 
-/// A key's parts of one type.
-#[derive(Clone, Debug, Default)]
-struct Collection {
-    parts: NameMap<Elements>,
-    /// The number of parts with a visible value.
-    live: usize,
-    /// The parts' generations with the key deadlines that they carry, as a multiset.
-    key_deadlines: BTreeMap<(Generation, Deadline), u32>,
-    /// The deadlines of hash fields, with the hashes of their names.
-    field_deadlines: TimeIndex,
-    /// The hashes of the fields with `FieldDue::has_leftovers`, as a multiset.
-    leftovers: BTreeMap<u64, u32>,
+/// The rank of a named part's collection.
+fn rank_of(part: Part<'_>) -> u8 {
+    part.kind() % BITS
 }
 
-/// Adds a member to a multiset, or removes one.
-pub(crate) fn count<T: Ord>(counts: &mut BTreeMap<T, u32>, member: T, is_added: bool) {
-    match counts.get_mut(&member) {
-        None => counts.extend(is_added.then_some((member, 1))),
-        Some(count) if is_added => *count += 1,
-        Some(1) => _ = counts.remove(&member),
-        Some(count) => *count -= 1,
-    }
-}
-
-/// The index of a named part's collection.
-fn index_of(part: Part<'_>) -> usize {
-    usize::from(part.kind() % BITS)
+/// The type of a collection.
+#[inline]
+pub(crate) fn kind_of(collection: &Collection) -> Kind {
+    COLLECTIONS[usize::from(collection.rank)].0
 }
 
 impl Entry {
@@ -66,24 +47,23 @@ impl Entry {
         if !cell::is_empty(&self.string) {
             return Some(Kind::String);
         }
-        let index = self.collections.as_ref()?.iter().position(|collection| collection.live > 0)?;
-        Some(COLLECTIONS[index].0)
+        self.collections.iter().find(|collection| collection.live > 0).map(kind_of)
     }
 
     /// Moves the parts from `cursor` on to new allocations, and deducts their size from `budget_bytes`.
     /// Returns whether all parts have moved.
     pub(crate) fn relocate(&mut self, cursor: &mut PartCursor, budget_bytes: &mut u64) -> bool {
-        for collection in self.collections.iter_mut().flat_map(|all| all.iter_mut()).skip(cursor.collection) {
-            let move_part = |elements: &mut Elements, budget_bytes: &mut u64| {
-                relocate_elements(elements, budget_bytes);
-                true
-            };
-            if !collection.parts.relocate(&mut cursor.name, budget_bytes, move_part) {
+        let first_rank = cursor.collection;
+        for collection in self.collections.iter_mut().filter(|collection| collection.rank >= first_rank) {
+            if !collection.parts.relocate(cursor, budget_bytes) {
+                cursor.collection = collection.rank;
                 return false;
             }
-            *cursor = PartCursor { collection: cursor.collection + 1, name: 0 };
+            *cursor = PartCursor::default();
         }
-        self.collections = self.collections.as_deref_mut().map(|all| Box::new(core::mem::take(all)));
+        let mut moved = Vec::with_capacity(self.collections.len());
+        moved.append(&mut core::mem::take(&mut self.collections).into_vec());
+        self.collections = moved.into();
         relocate_elements(&mut self.string, budget_bytes);
         *cursor = PartCursor::default();
         true
@@ -91,12 +71,20 @@ impl Entry {
 
     /// Whether a part is of the visible type.
     pub(crate) fn is_visible(&self, part: Part<'_>) -> bool {
-        self.kind() == Some(COLLECTIONS[index_of(part)].0)
+        self.kind() == Some(COLLECTIONS[usize::from(rank_of(part))].0)
+    }
+
+    /// Whether the key is sure to be in no index of deadlines or leftovers. Unlike computing its `Due`, this
+    /// test decodes no element.
+    #[inline]
+    pub(crate) fn is_never_due(&self) -> bool {
+        self.string.is_empty()
+            && self.collections.iter().all(|it| !it.key_deadlines.has_deadline() && it.fields.is_none())
     }
 
     /// The fields that have expired by `now`, in hash order.
-    pub(crate) fn expired_fields(&self, now: UnixMillis) -> impl Iterator<Item = (&[u8], &[Element])> {
-        let due = self.collection(Kind::Hash).into_iter().flat_map(|it| it.field_deadlines.range(0..=now.0));
+    pub(crate) fn expired_fields(&self, now: UnixMillis) -> impl Iterator<Item = (&[u8], PartElements<'_>)> {
+        let due = self.field_indexes().into_iter().flat_map(|it| it.deadlines.range(0..=now.0));
         let mut hashes: Vec<u64> = due.map(|(_, hash)| hash).collect();
         hashes.sort_unstable();
         hashes.dedup();
@@ -105,20 +93,29 @@ impl Entry {
     }
 
     /// The fields with `FieldDue::has_leftovers`.
-    pub(crate) fn fields_with_leftovers(&self) -> impl Iterator<Item = (&[u8], &[Element])> {
-        let hashes = self.collection(Kind::Hash).into_iter().flat_map(|fields| fields.leftovers.keys());
+    pub(crate) fn fields_with_leftovers(&self) -> impl Iterator<Item = (&[u8], PartElements<'_>)> {
+        let hashes = self.field_indexes().into_iter().flat_map(|fields| fields.leftovers.keys());
         hashes.flat_map(|hash| self.fields_at(*hash))
     }
 
-    fn fields_at(&self, hash: u64) -> impl Iterator<Item = (&[u8], &[Element])> {
-        let found = self.collection(Kind::Hash).into_iter().flat_map(move |it| it.parts.range(hash..=hash));
-        found.map(|(_, name, elements)| (name, &elements[..]))
+    /// Whether some field has `FieldDue::has_leftovers`.
+    pub(crate) fn has_leftovers(&self) -> bool {
+        self.field_indexes().is_some_and(|fields| !fields.leftovers.is_empty())
+    }
+
+    fn field_indexes(&self) -> Option<&FieldIndexes> {
+        self.collection(Kind::Hash)?.fields.as_deref()
+    }
+
+    fn fields_at(&self, hash: u64) -> impl Iterator<Item = (&[u8], PartElements<'_>)> {
+        let found = self.collection(Kind::Hash).into_iter().flat_map(move |it| it.parts.range(hash, hash));
+        found.map(|(_, name, elements)| (name, elements))
     }
 
     /// Whether the key is a hash whose fields have all expired by `now`.
     pub(crate) fn has_only_expired_fields(&self, now: UnixMillis) -> bool {
-        self.collection(Kind::Hash).is_some_and(|Collection { live, field_deadlines, .. }| {
-            field_deadlines.len() == *live && field_deadlines.last().is_some_and(|last| last <= now.0)
+        self.collection(Kind::Hash).zip(self.field_indexes()).is_some_and(|(hash, fields)| {
+            fields.deadlines.len() == hash.live && fields.deadlines.last().is_some_and(|last| last <= now.0)
         }) && self.kind() == Some(Kind::Hash)
     }
 
@@ -132,26 +129,25 @@ impl Entry {
 
     /// Updates the indexes of the fields after `Entry::edit` has changed one.
     pub(crate) fn index_field(&mut self, hash: u64, before: FieldDue, after: FieldDue) {
-        let Some(all) = &mut self.collections else { return };
-        let fields = &mut all[index_of(Part::Field(&[]))];
-        fields.field_deadlines.replace(hash, before.at, after.at);
-        if before.has_leftovers != after.has_leftovers {
-            count(&mut fields.leftovers, hash, after.has_leftovers);
+        if let Some(fields) = self.collections.iter_mut().find(|it| kind_of(it) == Kind::Hash) {
+            fields.index_field(hash, before, after);
         }
     }
 
     /// The generations of a type's named parts, each with the latest key deadline that they carry.
     pub(crate) fn carried_deadlines(&self, kind: Kind) -> impl Iterator<Item = (Generation, Deadline)> {
-        let all = self.collection(kind).map(|collection| &collection.key_deadlines);
-        let earlier = move |(generation, _): &(Generation, Deadline)| {
-            all?.range(..(*generation, Deadline::UNSET)).next_back().map(|(found, _)| *found)
-        };
-        core::iter::successors(all.and_then(|all| all.keys().next_back().copied()), earlier)
+        self.collection(kind).into_iter().flat_map(|collection| collection.key_deadlines.latest())
     }
 
     /// Whether the key has named parts.
     pub(crate) fn has_collections(&self) -> bool {
-        self.collections.is_some()
+        !self.collections.is_empty()
+    }
+
+    /// The key's collections, in the order of their ranks.
+    #[inline]
+    pub(crate) fn collections(&self) -> &[Collection] {
+        &self.collections
     }
 
     /// Whether the key has changes of single bits.
@@ -169,36 +165,46 @@ impl Entry {
         &mut self.string
     }
 
+    #[inline]
     fn collection(&self, kind: Kind) -> Option<&Collection> {
-        Some(&self.collections.as_ref()?[COLLECTIONS.iter().position(|(of, _)| *of == kind)?])
+        self.collections.iter().find(|collection| kind_of(collection) == kind)
     }
 
     /// The named parts of a type.
-    pub(crate) fn parts_of(&self, kind: Kind) -> impl Iterator<Item = (&[u8], &[Element])> {
-        let collection = self.collection(kind).into_iter();
-        collection.flat_map(|it| it.parts.iter().map(|(_, name, elements)| (name, &elements[..])))
+    pub(crate) fn parts_of(&self, kind: Kind) -> impl Iterator<Item = (&[u8], PartElements<'_>)> {
+        let parts = self.collection(kind).into_iter().flat_map(|it| it.parts.range(0, u64::MAX));
+        parts.map(|(_, name, elements)| (name, elements))
     }
 
     /// The elements of a part.
-    pub(crate) fn part(&self, hash: u64, part: Part<'_>) -> &[Element] {
-        match (part, &self.collections) {
-            (Part::String, _) => &self.string,
-            (_, None) => &[],
-            (_, Some(all)) => {
-                all[index_of(part)].parts.get(hash, part.name()).map_or(&[], |elements| elements)
-            }
+    #[inline]
+    pub(crate) fn part(&self, hash: u64, part: Part<'_>) -> PartElements<'_> {
+        if matches!(part, Part::String) {
+            return PartElements::Borrowed(&self.string);
         }
+        let collection = self.collections.iter().find(|collection| collection.rank == rank_of(part));
+        collection.map_or_else(PartElements::default, |it| it.parts.get(hash, part.name()))
+    }
+
+    /// The number of parts.
+    pub(crate) fn part_count(&self) -> usize {
+        usize::from(!self.string.is_empty()) + self.collections.iter().map(|it| it.parts.len()).sum::<usize>()
     }
 
     /// All parts with name hashes from `first` to `last`, in hash order.
-    pub(crate) fn parts(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, Part<'_>, &[Element])> {
-        let string = (first == 0 && !self.string.is_empty()).then_some((0, Part::String, &self.string[..]));
-        let mut kinds: SmallVec<_, 4> = SmallVec::new();
-        for (collection, (_, tag)) in self.collections.iter().flat_map(|all| all.iter()).zip(COLLECTIONS) {
-            let parts = collection.parts.range(first..=last);
-            let parts = parts.map(move |(hash, name, elements)| (hash, Part::of(tag, name), &elements[..]));
-            kinds.push(parts.peekable());
-        }
+    pub(crate) fn parts(
+        &self,
+        first: u64,
+        last: u64,
+    ) -> impl Iterator<Item = (u64, Part<'_>, PartElements<'_>)> {
+        let string = (first == 0 && !self.string.is_empty())
+            .then(|| (0, Part::String, PartElements::Borrowed(&self.string)));
+        let kinds = self.collections.iter().map(|collection| {
+            let (tag, parts) =
+                (COLLECTIONS[usize::from(collection.rank)].1, collection.parts.range(first, last));
+            parts.map(move |(hash, name, elements)| (hash, Part::of(tag, name), elements)).peekable()
+        });
+        let mut kinds = Vec::from_iter(kinds);
         let others = core::iter::from_fn(move || {
             // There is almost never more than one type.
             let nexts = kinds.iter_mut().filter_map(|parts| Some((parts.peek()?.0, parts)));
@@ -209,43 +215,44 @@ impl Entry {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.string.is_empty() && self.collections.is_none()
+        self.string.is_empty() && self.collections.is_empty()
     }
 
-    /// Changes a part. Returns the change of the memory that names and collections take.
-    pub(crate) fn edit(&mut self, hash: u64, part: Part<'_>, edit: impl FnOnce(&mut Elements)) -> i64 {
-        if part == Part::String {
+    /// Changes a part. `hasher` has made `hash`, and `buffer` is scratch space. Returns the change of the
+    /// fixed memory of the collections.
+    pub(crate) fn edit(
+        &mut self,
+        hash: u64,
+        part: Part<'_>,
+        (hasher, buffer): (Hasher, &mut Vec<u8>),
+        edit: impl FnOnce(&mut Elements),
+    ) -> i64 {
+        if matches!(part, Part::String) {
             edit(&mut self.string);
             return 0;
         }
-        let was_empty = self.collections.is_none();
-        let collections = self.collections.get_or_insert_default();
-        let added = collections[index_of(part)].edit(hash, part, edit);
-        self.collections.take_if(|all| all.iter().all(|collection| collection.parts.is_empty()));
-        added * NameMap::<Elements>::bytes_of(part.name()) as i64
-            + (i64::from(was_empty) - i64::from(self.collections.is_none())) * COLLECTIONS_BYTES
-    }
-}
-
-impl Collection {
-    /// Changes a part. Returns the change of the number of parts.
-    fn edit(&mut self, hash: u64, part: Part<'_>, edit: impl FnOnce(&mut Elements)) -> i64 {
-        let Self { parts, live, key_deadlines, .. } = self;
-        let before = parts.len();
-        let elements = parts.get_or_default(hash, part.name());
-        let mut count_all = |elements: &Elements, is_added| {
-            for carried in cell::carried_deadlines(elements) {
-                count(key_deadlines, carried, is_added);
-            }
-        };
-        count_all(elements, false);
-        *live -= usize::from(!cell::is_empty(elements));
-        edit(elements);
-        count_all(elements, true);
-        *live += usize::from(!cell::is_empty(elements));
-        if elements.is_empty() {
-            parts.remove(hash, part.name());
+        let (rank, before) = (rank_of(part), self.collections.len());
+        let index = self.collections.iter().take_while(|collection| collection.rank < rank).count();
+        if self.collections.get(index).is_none_or(|collection| collection.rank != rank) {
+            self.insert_collection(index, Collection::new(rank, hasher));
         }
-        parts.len() as i64 - before as i64
+        self.collections[index].edit(hash, part.name(), buffer, edit);
+        if self.collections[index].parts.len() == 0 {
+            self.remove_collection(index);
+        }
+        (self.collections.len() as i64 - before as i64) * COLLECTION_BYTES
+    }
+
+    fn insert_collection(&mut self, index: usize, collection: Collection) {
+        let mut all = core::mem::take(&mut self.collections).into_vec();
+        all.reserve_exact(1);
+        all.insert(index, collection);
+        self.collections = all.into();
+    }
+
+    fn remove_collection(&mut self, index: usize) {
+        let mut all = core::mem::take(&mut self.collections).into_vec();
+        all.remove(index);
+        self.collections = all.into();
     }
 }

@@ -175,8 +175,8 @@ impl Store {
         // Without a TTL element, a changed part may itself have brought the deadline.
         let changed = changed.filter(|_| entry.expiries(ended.generation).next().is_some());
         let has_late = || match changed {
-            Some(parts) => parts.iter().any(|part| has_late(self.elements(part.location()))),
-            None => entry.parts(0, u64::MAX).any(|(_, _, elements)| has_late(elements)),
+            Some(parts) => parts.iter().any(|part| has_late(&self.elements(part.location()))),
+            None => entry.parts(0, u64::MAX).any(|(_, _, elements)| has_late(&elements)),
         };
         if cutoff.others.is_empty() && !has_late() {
             return false;

@@ -26,11 +26,11 @@ impl Store {
         let rewrites = !self.rules.has_field_ttls;
         let rewrites = rewrites || base::bug!(self.bugs.field_ttls_rewrite_data);
         if rewrites {
-            let elements = Elements::from(self.elements(loc));
+            let elements = Elements::from(&self.elements(loc)[..]);
             return self.write(loc, &cell::ttl_change(&elements, |ttl| Ttl { field: until, ..ttl }));
         }
         self.remove_ended_of_field(loc);
-        let sources = cell::sources(self.elements(loc));
+        let sources = cell::sources(&self.elements(loc));
         let seen = field_ttl::encode_sources(sources.iter().map(|it| it.source));
         let mut replaced = sources.iter().map(|it| it.ttl.field).max().unwrap_or_default();
         let (mut edit, mut born_ms) = (Edit::default(), None);
@@ -60,7 +60,7 @@ impl Store {
             return;
         }
         let all = self.elements(loc);
-        let left = field_ttl::without_ended(all);
+        let left = field_ttl::without_ended(&all);
         if left.len() < all.len() {
             let ended: Elements =
                 all.iter().filter(|it| dots(&left).all(|dot| dot != it.dot)).cloned().collect();

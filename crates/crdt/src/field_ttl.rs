@@ -33,7 +33,7 @@ pub(crate) struct FieldTtl {
 }
 
 /// A field's entries in the indexes of deadlines and leftovers.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldDue {
     /// When the field expires; 0 stands for never.
     pub(crate) at: u64,
@@ -63,6 +63,9 @@ impl FieldTtl {
 
 impl FieldDue {
     pub(crate) fn of(elements: &[Element]) -> Self {
+        if !elements.iter().any(Element::has_ttl) {
+            return Self::default();
+        }
         let current = current(elements);
         Self {
             at: deadline_of_current(&current).time().map_or(0, |at| at.0),
@@ -118,8 +121,7 @@ pub(crate) fn current(elements: &[Element]) -> Cow<'_, [Element]> {
 /// written again by a node that didn't know of the element or of its deadline.
 pub(crate) fn without_ended(elements: &[Element]) -> Cow<'_, [Element]> {
     let mut left = Cow::Borrowed(elements);
-    // Only increments need this rule. A later plain value wins over the expired elements anyway.
-    while left.iter().any(Element::is_counter) && left.iter().any(Element::has_ttl) {
+    while may_have_ended(&left) {
         let (sources, ttls) = Field::of(&left).ended();
         if sources.is_empty() && ttls.is_empty() {
             break;
@@ -128,6 +130,12 @@ pub(crate) fn without_ended(elements: &[Element]) -> Cow<'_, [Element]> {
         left.to_mut().retain(|element| !has_ended(element) && !ttls.contains(&element.dot));
     }
     left
+}
+
+/// Whether some of a field's elements may have ended. Only increments make elements end, because a later plain
+/// value wins over the expired elements anyway.
+pub(crate) fn may_have_ended(elements: &[Element]) -> bool {
+    elements.iter().any(Element::is_counter) && elements.iter().any(Element::has_ttl)
 }
 
 /// The TTLs of a field's data, which are deleted with it.

@@ -6,7 +6,7 @@
 //! generation, and touch no data. See docs/decisions/0048-generations.md.
 
 use crate::cell;
-use crate::element::{Content, Deadline, Element, ExpiryContent, Payload, Ttl};
+use crate::element::{Content, Deadline, Element, ExpiryContent, PartElements, Payload, Ttl};
 use crate::entry::Entry;
 use base::codec::{Decode, DecodeError};
 use base::database::Kind;
@@ -87,14 +87,15 @@ impl Target {
     /// The `Ttl` for a write by the origin `own` to the part with these elements. The part stays in its
     /// generation if possible: the client that began the generation may be about to give it a TTL, and the
     /// generation must still be visible then.
-    pub(crate) fn ttl<'a>(&self, own: Origin, elements: impl FnOnce() -> &'a [Element]) -> Ttl {
+    pub(crate) fn ttl<'a>(&self, own: Origin, elements: impl FnOnce() -> PartElements<'a>) -> Ttl {
         let generation = match self.generations[..] {
             [] => return Ttl::of_key(self.deadline),
             [only] => only,
             [.., last] => {
                 let is_usable =
                     |it: &&Element| it.is_data() && self.generations.contains(&Generation::of(it));
-                let mut usable = elements().iter().filter(is_usable);
+                let elements = elements();
+                let mut usable = elements.iter().filter(is_usable);
                 let found =
                     usable.clone().find(|element| element.dot.origin == own).or_else(|| usable.next());
                 found.map_or(last, Generation::of)
@@ -119,6 +120,14 @@ impl Entry {
     /// The generations of the visible value, oldest first.
     pub(crate) fn lifetimes(&self) -> Lifetimes {
         let mut all = Lifetimes::new();
+        // Without a string, a key has no TTL elements. One generation then ends at the deadline that it carries.
+        if let ([], [collection]) = (self.string(), self.collections())
+            && let Some((generation, carried)) = collection.key_deadlines.only()
+            && collection.live > 0
+        {
+            all.push(Lifetime { generation, deadline: carried, carried });
+            return all;
+        }
         let mut add = |(generation, carried): (Generation, Deadline)| match all
             .iter_mut()
             .find(|known| known.generation == generation)

@@ -75,15 +75,9 @@ impl I256 {
     /// Appends a length byte and the shortest two's complement encoding.
     pub(crate) fn encode(self, to: &mut alloc::vec::Vec<u8>) {
         let bytes = self.0.to_le_bytes();
-        let sign = if self.is_negative() { 0xff } else { 0 };
-        let mut length = Self::BYTES;
+        let significant_bits = U256::BITS - if self.is_negative() { !self.0 } else { self.0 }.leading_zeros();
         // The last byte that is kept must still carry the sign.
-        while length > 0
-            && bytes[length - 1] == sign
-            && (length == 1 && sign == 0 || length > 1 && bytes[length - 2] >> 7 == sign >> 7)
-        {
-            length -= 1;
-        }
+        let length = if self.is_zero() { 0 } else { significant_bits as usize / 8 + 1 };
         to.push(length as u8);
         to.extend_from_slice(&bytes[..length]);
     }

@@ -1,7 +1,8 @@
 //! Indexes of the keys of one database that await expiry, garbage collection or compaction.
 
+use crate::collection::count;
 use crate::data::Position;
-use crate::entry::{Entry, count};
+use crate::entry::Entry;
 use crate::generation;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::RangeInclusive;
@@ -36,13 +37,18 @@ pub(crate) struct Indexes {
 }
 
 impl Due {
+    #[inline]
     pub(crate) fn of(entry: &Entry) -> Self {
+        if entry.is_never_due() { Self::default() } else { Self::compute(entry) }
+    }
+
+    fn compute(entry: &Entry) -> Self {
         let lifetimes = entry.lifetimes();
         let key = generation::key_deadline(&lifetimes).time();
         let deadlines = lifetimes.iter().map(|it| it.deadline);
         let part = deadlines.filter_map(|it| it.time()).filter(|at| key.is_none_or(|key| *at < key)).min();
         let orphan = entry.orphans().map(|(_, generation)| generation.born_ms() + 1).max();
-        let orphan = orphan.or_else(|| entry.fields_with_leftovers().next().map(|_| 1));
+        let orphan = orphan.or_else(|| entry.has_leftovers().then_some(1));
         Self { key: key.map_or(0, |at| at.0), part: part.map_or(0, |at| at.0), orphan: orphan.unwrap_or(0) }
     }
 }

@@ -2,33 +2,32 @@
 //! most keys, and all counters and scores.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 use base::meter::MOVED_BYTES_MAX;
 use core::cmp::Ordering;
 use core::fmt;
 use core::ops::Deref;
 
-/// The bytes that fit beside the length into the three machine words of the enum.
-const INLINE_MAX: usize = 22;
-
-/// Immutable bytes. A `SmallVec` of the same size holds only 16 inline, because it can grow.
+/// Immutable bytes, of which up to `N` are stored inline. The default fills three machine words. A `SmallVec`
+/// of that size holds only 16 bytes inline, because it can grow.
 #[derive(Clone)]
-pub(crate) enum InlineBytes {
-    Inline(u8, [u8; INLINE_MAX]),
+pub(crate) enum InlineBytes<const N: usize = 22> {
+    Inline(u8, [u8; N]),
     Heap(Box<[u8]>),
 }
 
-impl InlineBytes {
-    /// The concatenation of two slices.
+impl<const N: usize> InlineBytes<N> {
+    /// The concatenation of some slices.
     #[inline]
-    pub(crate) fn concat(front: &[u8], back: &[u8]) -> Self {
-        let mut inline = [0; INLINE_MAX];
-        let Some(both) = inline.get_mut(..front.len() + back.len()) else {
-            return InlineBytes::Heap([front, back].concat().into());
-        };
-        both[..front.len()].copy_from_slice(front);
-        both[front.len()..].copy_from_slice(back);
-        InlineBytes::Inline((front.len() + back.len()) as u8, inline)
+    pub(crate) fn join<const COUNT: usize>(slices: [&[u8]; COUNT]) -> Self {
+        if slices.iter().map(|slice| slice.len()).sum::<usize>() > N {
+            return InlineBytes::Heap(slices.concat().into());
+        }
+        let (mut inline, mut len) = ([0; N], 0);
+        for slice in slices {
+            inline[len..][..slice.len()].copy_from_slice(slice);
+            len += slice.len();
+        }
+        InlineBytes::Inline(len as u8, inline)
     }
 
     /// Moves the bytes to a new allocation, for [compaction](crate::compaction).
@@ -40,11 +39,11 @@ impl InlineBytes {
 
     /// The heap memory that storing `bytes` takes.
     pub(crate) fn heap_bytes(bytes: &[u8]) -> u64 {
-        if bytes.len() > INLINE_MAX { bytes.len() as u64 } else { 0 }
+        if bytes.len() > N { bytes.len() as u64 } else { 0 }
     }
 }
 
-impl Deref for InlineBytes {
+impl<const N: usize> Deref for InlineBytes<N> {
     type Target = [u8];
 
     #[inline]
@@ -56,43 +55,34 @@ impl Deref for InlineBytes {
     }
 }
 
-impl From<&[u8]> for InlineBytes {
+impl<const N: usize> From<&[u8]> for InlineBytes<N> {
     #[inline]
     fn from(bytes: &[u8]) -> Self {
-        let mut inline = [0; INLINE_MAX];
-        let Some(front) = inline.get_mut(..bytes.len()) else { return InlineBytes::Heap(bytes.into()) };
-        front.copy_from_slice(bytes);
-        InlineBytes::Inline(bytes.len() as u8, inline)
+        Self::join([bytes])
     }
 }
 
-impl From<Vec<u8>> for InlineBytes {
-    fn from(bytes: Vec<u8>) -> Self {
-        if bytes.len() > INLINE_MAX { InlineBytes::Heap(bytes.into()) } else { InlineBytes::from(&bytes[..]) }
-    }
-}
-
-impl PartialEq for InlineBytes {
+impl<const N: usize> PartialEq for InlineBytes<N> {
     fn eq(&self, other: &Self) -> bool {
         **self == **other
     }
 }
 
-impl Eq for InlineBytes {}
+impl<const N: usize> Eq for InlineBytes<N> {}
 
-impl PartialOrd for InlineBytes {
+impl<const N: usize> PartialOrd for InlineBytes<N> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for InlineBytes {
+impl<const N: usize> Ord for InlineBytes<N> {
     fn cmp(&self, other: &Self) -> Ordering {
         (**self).cmp(other)
     }
 }
 
-impl fmt::Debug for InlineBytes {
+impl<const N: usize> fmt::Debug for InlineBytes<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.escape_ascii())
     }
@@ -101,16 +91,17 @@ impl fmt::Debug for InlineBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::vec::Vec;
 
     #[test]
     fn inline_and_heap_bytes_compare_alike() {
-        let all: Vec<Vec<u8>> = (0..2 * INLINE_MAX).map(|len| alloc::vec![(len % 3) as u8; len]).collect();
+        let all: Vec<Vec<u8>> = (0..44).map(|len| alloc::vec![(len % 3) as u8; len]).collect();
         for one in &all {
-            let bytes = InlineBytes::from(&one[..]);
+            let bytes = <InlineBytes>::from(&one[..]);
             assert_eq!(*bytes, **one);
-            assert_eq!(matches!(bytes, InlineBytes::Heap(_)), InlineBytes::heap_bytes(one) > 0);
+            assert_eq!(matches!(bytes, InlineBytes::Heap(_)), <InlineBytes>::heap_bytes(one) > 0);
             for other in &all {
-                assert_eq!(bytes.cmp(&InlineBytes::from(other.clone())), one.cmp(other));
+                assert_eq!(bytes.cmp(&InlineBytes::from(&other[..])), one.cmp(other));
             }
         }
         assert_eq!(size_of::<InlineBytes>(), 24);

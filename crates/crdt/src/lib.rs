@@ -52,13 +52,14 @@
 //! | modules | subject |
 //! |---|---|
 //! | `element`, `cell` | elements, and the value that they add up to |
-//! | `entry`, `data`, `indexes`, `store`, `view` | the state, and local writes |
+//! | `entry`, `collection`, `data`, `indexes`, `store`, `view` | the state, and local writes |
 //! | `generation`, `expiry`, `field_ttl`, `field_expiry`, `bitmap` | TTLs, and changes of single bits |
 //! | `batch`, `encoding`, `delta_items`, `merge`, `materialize` | producing and merging deltas |
 //! | `repair`, `range_contexts`, `staged`, `deferred` | anti-entropy |
 //! | `collect`, `inherit`, `retire`, `rewind`, `copies` | garbage collection, and clock correction |
 //! | `snapshot`, `rules` | persistence, and behaviour that depends on the cluster version |
-//! | `annotations`, `prefetch`, `name_map`, `compaction` | memory and speed |
+//! | `directory`, `name_map`, `part_map`, `packed_elements` | the tables of keys and parts |
+//! | `annotations`, `prefetch`, `compaction` | memory and speed |
 //!
 //! docs/decisions/0013-available-data.md gives the reasons for the design, and docs/formats/available.md
 //! specifies the encodings.
@@ -83,6 +84,8 @@ pub mod bugs;
 mod cell;
 /// Garbage collection of causally stable data, which all replicas have seen.
 mod collect;
+/// A key's parts of one type, with their indexes.
+mod collection;
 /// Moving elements to new allocations.
 pub mod compaction;
 /// Copies of elements that were written under a wrong clock.
@@ -93,6 +96,8 @@ mod data;
 mod deferred;
 /// The decoded items of a delta.
 mod delta_items;
+/// The directory of extendible hashing.
+mod directory;
 /// Elements and their payloads.
 mod element;
 /// The encoding of elements in deltas, ranges and snapshots.
@@ -121,6 +126,10 @@ mod materialize;
 mod merge;
 /// A map ordered by a keyed hash that is the same on all replicas.
 mod name_map;
+/// The packed form of elements in memory.
+mod packed_elements;
+/// The named parts of one collection.
+mod part_map;
 /// Cache prefetching.
 mod prefetch;
 /// Causal contexts that hold for single ranges.

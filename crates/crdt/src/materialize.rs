@@ -4,7 +4,7 @@
 use crate::bitmap::{self, BLOCK_BYTES};
 use crate::cell::{self, Value};
 use crate::data::Location;
-use crate::element::{Deadline, Element};
+use crate::element::{Deadline, Element, PartElements};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::field_ttl;
@@ -83,7 +83,7 @@ impl Store {
         let is_done = if kind == Kind::String {
             self.materialize_bits(entry, loc, keyspace)
         } else if keyspace.kind(key) == Some(kind) {
-            self.materialize_part(entry.part(at.part(), part), key, part, kind, keyspace)
+            self.materialize_part(&entry.part(at.part(), part), key, part, kind, keyspace)
         } else {
             keyspace.remove(key);
             self.materialize_all(entry, kind, key, keyspace)
@@ -103,7 +103,7 @@ impl Store {
     ) -> Result<(), WrongType> {
         let value = self.value(entry.string(), Part::String).unwrap_or_default();
         if let (Part::Bits(name), Ok(Some(string))) = (loc.part, keyspace.string(loc.key)) {
-            let mut block = bitmap::block(entry, &value, name, self.elements(loc));
+            let mut block = bitmap::block(entry, &value, name, self.elements(loc).iter());
             let (start, length) = (bitmap::start_of(name), string.len());
             if length > start + BLOCK_BYTES {
                 block.resize(BLOCK_BYTES, 0);
@@ -162,7 +162,7 @@ impl Store {
         match kind {
             Kind::Hash => {
                 for (field, elements) in entry.parts_of(kind) {
-                    self.materialize_part(elements, key, Part::Field(field), kind, keyspace)?;
+                    self.materialize_part(&elements, key, Part::Field(field), kind, keyspace)?;
                 }
             }
             Kind::Set => {
@@ -170,8 +170,9 @@ impl Store {
                 keyspace.set_add(key, &members)?;
             }
             _ => {
-                let value =
-                    |(member, elements)| Some((member, score(&self.value(elements, Part::Scored(member))?)));
+                let value = |(member, elements): (_, PartElements<'_>)| {
+                    Some((member, score(&self.value(&elements, Part::Scored(member))?)))
+                };
                 let members: Vec<(&[u8], f64)> = entry.parts_of(kind).filter_map(value).collect();
                 keyspace.sorted_set_put(key, &members)?;
             }

@@ -179,7 +179,7 @@ impl Store {
             for (index, item) in items.into_iter().enumerate() {
                 if index % PREFETCH_BATCH_MAX == 0 {
                     let next = locs[index..].iter().take(PREFETCH_BATCH_MAX).flatten();
-                    self.prefetch_batch(next.map(|loc| (loc.database, loc.at.key())), keyspace);
+                    self.prefetch_batch(next.copied(), keyspace);
                 }
                 match (item, locs[index]) {
                     (Item::Part { removed, new, .. }, Some(loc)) => {
@@ -502,11 +502,16 @@ impl Store {
         touched.sort_unstable();
         touched.dedup();
         for loc in touched.iter().map(Touched::location) {
-            if let Some(edit) = cell::baseline_fold(self.elements(loc), self.owns_origin()) {
+            let mut elements = self.elements(loc);
+            if let Some(edit) = cell::baseline_fold(&elements, self.owns_origin()) {
                 self.write(loc, &edit);
+                elements = self.elements(loc);
             }
             // Only a field with TTL elements hides what has ended.
-            if matches!(loc.part, Part::Field(_)) && !field_ttl::has_ttls(self.elements(loc)) {
+            if matches!(loc.part, Part::Field(_))
+                && !field_ttl::has_ttls(&elements)
+                && field_ttl::may_have_ended(&elements)
+            {
                 self.remove_ended_of_field(loc);
             }
         }
@@ -514,7 +519,7 @@ impl Store {
             touched.chunk_by(|one, other| (one.database, &one.key) == (other.database, &other.key)).collect();
         let of_databases = keys.chunk_by(|one, other| one[0].database == other[0].database);
         for group in of_databases.flat_map(|group| group.chunks(PREFETCH_BATCH_MAX)) {
-            self.prefetch_batch(group.iter().map(|it| (it[0].database, it[0].at.key())), keyspace);
+            self.prefetch_batch(group.iter().map(|it| it[0].location()), keyspace);
             keyspace.with(group[0][0].database, &mut |keyspace| {
                 group.iter().for_each(|parts| self.finish_key(parts, keyspace));
             });

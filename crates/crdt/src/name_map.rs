@@ -1,6 +1,7 @@
 //! A map from names to values, ordered by a keyed hash that is the same on all replicas. Equal hash ranges
 //! therefore hold about equal numbers of entries, even if the names are similar.
 
+use crate::directory::{Bucket, Directory};
 use crate::inline_bytes::InlineBytes;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,37 +10,34 @@ use prefetch_index::prefetch_index;
 use siphasher::sip::SipHasher13;
 
 /// SipHash under the cluster's secret key, so that clients can't choose hashes.
-#[derive(Clone, Debug)]
-pub(crate) struct Hasher(SipHasher13);
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hasher([u64; 2]);
 
 impl Hasher {
     pub(crate) fn new(key: [u64; 2]) -> Self {
-        Self(SipHasher13::new_with_keys(key[0], key[1]))
+        Self(key)
     }
 
     #[inline]
-    pub(crate) fn of(&self, name: &[u8]) -> u64 {
-        self.0.hash(name)
+    pub(crate) fn of(self, name: &[u8]) -> u64 {
+        SipHasher13::new_with_keys(self.0[0], self.0[1]).hash(name)
     }
 }
 
 /// An array with this many hashes is split.
 const ARRAY_MAX: usize = 128;
-/// The most directory cells per array. Uniform hashes need few; skewed hashes get longer arrays instead.
-const CELLS_MAX: usize = 16;
 /// The prefetch distance during iteration.
 const NODES_AHEAD: usize = 8;
+/// The cache line size of most processors.
+const LINE_BYTES: usize = 64;
 /// Array slots per cache line.
 const SLOTS_PER_LINE: usize = 4;
 
-/// An ordered map based on extendible hashing (Fagin, Nievergelt, Pippenger and Strong 1979). The upper bits
-/// of a hash select a sorted array, and the next bits estimate the index in it, because hashes are uniform.
-/// So the memory for many lookups can be prefetched together.
+/// An ordered map. The upper bits of a hash select a sorted array, and the next bits estimate the index in it,
+/// because hashes are uniform. So the memory for many lookups can be prefetched together.
 #[derive(Clone, Debug)]
 pub(crate) struct NameMap<T> {
-    /// The directory: an array index for each hash prefix. Empty while there is at most one array.
-    cells: Vec<u32>,
-    arrays: Vec<Array<T>>,
+    arrays: Directory<Array<T>>,
     len: usize,
 }
 
@@ -61,7 +59,25 @@ struct Node<T> {
 
 impl<T> Default for NameMap<T> {
     fn default() -> Self {
-        Self { cells: Vec::new(), arrays: Vec::new(), len: 0 }
+        Self { arrays: Directory::default(), len: 0 }
+    }
+}
+
+impl<T> Default for Array<T> {
+    fn default() -> Self {
+        Self { depth: 0, nodes: Vec::new() }
+    }
+}
+
+impl<T> Bucket for Array<T> {
+    fn depth(&self) -> u32 {
+        self.depth
+    }
+
+    fn split_off(&mut self, bit: u64) -> Self {
+        self.depth += 1;
+        let nodes = self.nodes.split_off(self.nodes.partition_point(|(hash, _)| hash & bit == 0));
+        Self { depth: self.depth, nodes }
     }
 }
 
@@ -104,7 +120,7 @@ impl<T> Array<T> {
 impl<T> NameMap<T> {
     /// The approximate memory of an entry: its node, and a slot in an array that is two-thirds full.
     pub(crate) fn bytes_of(name: &[u8]) -> u64 {
-        size_of::<Node<T>>() as u64 + 24 + InlineBytes::heap_bytes(name)
+        size_of::<Node<T>>() as u64 + 24 + <InlineBytes>::heap_bytes(name)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -115,22 +131,8 @@ impl<T> NameMap<T> {
         self.len == 0
     }
 
-    /// The number of hash bits that index the directory.
-    fn depth(&self) -> u32 {
-        self.cells.len().max(1).trailing_zeros()
-    }
-
-    fn cell_of(&self, hash: u64) -> usize {
-        hash.checked_shr(64 - self.depth()).unwrap_or(0) as usize
-    }
-
-    /// The index of the array for a hash.
-    fn array_of(&self, hash: u64) -> usize {
-        self.cells.get(self.cell_of(hash)).map_or(0, |number| *number as usize)
-    }
-
     pub(crate) fn get(&self, hash: u64, name: &[u8]) -> Option<&T> {
-        let mut node = self.arrays.get(self.array_of(hash))?.get(hash)?;
+        let mut node = self.arrays.get(hash).get(hash)?;
         while *node.name != *name {
             node = node.next.as_ref()?;
         }
@@ -143,14 +145,10 @@ impl<T> NameMap<T> {
         T: Default,
     {
         let new = |next| Box::new(Node { name: name.into(), value: T::default(), next });
-        if self.arrays.is_empty() {
-            self.arrays.push(Array { depth: 0, nodes: Vec::new() });
+        if self.arrays.get(hash).nodes.len() >= ARRAY_MAX {
+            self.arrays.split(hash);
         }
-        if self.arrays[self.array_of(hash)].nodes.len() >= ARRAY_MAX {
-            self.split(hash);
-        }
-        let number = self.array_of(hash);
-        let array = &mut self.arrays[number];
+        let array = self.arrays.get_mut(hash);
         let place = array.lower_bound(hash);
         if array.nodes.get(place).is_none_or(|(known, _)| *known != hash) {
             self.len += 1;
@@ -174,30 +172,8 @@ impl<T> NameMap<T> {
         &mut node.value
     }
 
-    /// Splits the array for a hash, unless the directory would grow too large.
-    fn split(&mut self, hash: u64) {
-        let number = self.array_of(hash);
-        if self.arrays[number].depth == self.depth() {
-            if self.cells.len() >= CELLS_MAX * self.arrays.len() {
-                return;
-            }
-            let cells = if self.cells.is_empty() { &[0][..] } else { &self.cells };
-            self.cells = cells.iter().flat_map(|cell| [*cell, *cell]).collect();
-        }
-        let array = &mut self.arrays[number];
-        array.depth += 1;
-        let (depth, bit) = (array.depth, 1 << (64 - array.depth));
-        let upper = array.nodes.split_off(array.nodes.partition_point(|(hash, _)| hash & bit == 0));
-        let new = self.arrays.len() as u32;
-        self.arrays.push(Array { depth, nodes: upper });
-        let width = 1 << (self.depth() - depth);
-        let start = self.cell_of(hash | bit) / width * width;
-        self.cells[start..start + width].fill(new);
-    }
-
     pub(crate) fn remove(&mut self, hash: u64, name: &[u8]) -> Option<T> {
-        let number = self.array_of(hash);
-        let array = self.arrays.get_mut(number)?;
+        let array = self.arrays.get_mut(hash);
         let place = array.lower_bound(hash);
         let first = &mut array.nodes.get_mut(place).filter(|(known, _)| *known == hash)?.1;
         let value = if *first.name == *name {
@@ -227,15 +203,7 @@ impl<T> NameMap<T> {
     /// The entries whose hashes lie in `hashes`, in order.
     pub(crate) fn range(&self, hashes: RangeInclusive<u64>) -> impl Iterator<Item = (u64, &[u8], &T)> {
         let (first, last) = hashes.into_inner();
-        let mut cell = self.cell_of(first);
-        let arrays = core::iter::from_fn(move || {
-            let number = if self.cells.is_empty() && cell == 0 { 0 } else { *self.cells.get(cell)? };
-            let array = self.arrays.get(number as usize)?;
-            let width = 1 << (self.depth() - array.depth);
-            cell = (cell / width + 1) * width;
-            Some(array)
-        });
-        let nodes = arrays.flat_map(move |array| {
+        let nodes = self.arrays.range(first, last).flat_map(move |array| {
             let from = array.nodes.partition_point(|(hash, _)| *hash < first);
             let rest = &array.nodes[from..];
             rest.iter().enumerate().map(move |(at, place)| {
@@ -247,11 +215,6 @@ impl<T> NameMap<T> {
             let nodes = core::iter::successors(Some(first), |node| node.next.as_ref());
             nodes.map(|node| (*hash, &*node.name, &node.value))
         })
-    }
-
-    /// All entries, in order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &[u8], &T)> {
-        self.range(0..=u64::MAX)
     }
 
     /// Moves the entries from the hash `from` on to new allocations, and deducts their size from
@@ -269,9 +232,9 @@ impl<T> NameMap<T> {
     {
         loop {
             let Some((hash, ..)) = self.range(*from..=u64::MAX).next() else { return true };
-            let number = self.array_of(hash);
-            let place = self.arrays[number].lower_bound(hash);
-            let node = &mut self.arrays[number].nodes[place].1;
+            let array = self.arrays.get_mut(hash);
+            let place = array.lower_bound(hash);
+            let node = &mut array.nodes[place].1;
             if *budget_bytes == 0 || !move_value(&mut node.value, budget_bytes) {
                 return false;
             }
@@ -285,10 +248,10 @@ impl<T> NameMap<T> {
     }
 
     /// Prefetch step 1: the array header.
-    pub(crate) fn prefetch(&self, hash: u64) -> Option<Lookup<'_, T>> {
-        let array = self.arrays.get(self.array_of(hash))?;
+    pub(crate) fn prefetch(&self, hash: u64) -> Lookup<'_, T> {
+        let array = self.arrays.get(hash);
         prefetch_ref(array);
-        Some(Lookup { array, hash })
+        Lookup { array, hash }
     }
 }
 
@@ -298,6 +261,13 @@ pub(crate) fn prefetch_ref<T>(it: &T) {
     prefetch_index(core::slice::from_ref(it), 0);
 }
 
+/// Prefetches all cache lines of some bytes.
+#[inline]
+pub(crate) fn prefetch_bytes(bytes: &[u8]) {
+    (0..bytes.len()).step_by(LINE_BYTES).for_each(|at| prefetch_index(bytes, at));
+    prefetch_index(bytes, bytes.len().saturating_sub(1));
+}
+
 /// The prefetch state of an upcoming lookup. Affects speed only. Running each step for many lookups at once
 /// overlaps their cache misses.
 #[derive(Debug)]
@@ -305,6 +275,14 @@ pub(crate) struct Lookup<'a, T> {
     array: &'a Array<T>,
     hash: u64,
 }
+
+impl<T> Clone for Lookup<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Lookup<'_, T> {}
 
 impl<'a, T> Lookup<'a, T> {
     /// Step 2: the array slots around the estimated index.
@@ -353,7 +331,8 @@ mod tests {
             let name = [b'a' + rng.below(20) as u8];
             let hash = u64::from(name[0] % 3);
             assert_eq!(names.get(hash, &name), model.get(&(hash, name)));
-            let all: Vec<_> = names.iter().map(|(hash, name, value)| ((hash, [name[0]]), *value)).collect();
+            let all: Vec<_> =
+                names.range(0..=u64::MAX).map(|(hash, name, value)| ((hash, [name[0]]), *value)).collect();
             assert_eq!(all, model.iter().map(|(name, value)| (*name, *value)).collect::<Vec<_>>());
         }
     }
@@ -376,13 +355,13 @@ mod tests {
                 } else {
                     assert_eq!(names.remove(hash, b"n"), model.remove(&hash));
                 }
-                if let Some(lookup) = names.prefetch(hash) {
-                    lookup.prefetch_slots();
-                    lookup.prefetch_node();
-                    assert_eq!(lookup.value().map(|(_, value)| value), model.get(&hash));
-                }
+                let lookup = names.prefetch(hash);
+                lookup.prefetch_slots();
+                lookup.prefetch_node();
+                assert_eq!(lookup.value().map(|(_, value)| value), model.get(&hash));
                 if step % 1_000 == 0 {
-                    let all: Vec<_> = names.iter().map(|(hash, _, value)| (hash, *value)).collect();
+                    let all: Vec<_> =
+                        names.range(0..=u64::MAX).map(|(hash, _, value)| (hash, *value)).collect();
                     assert_eq!(all, model.iter().map(|(hash, value)| (*hash, *value)).collect::<Vec<_>>());
                     let (first, last) = (hash, hash.saturating_add(u64::MAX >> spread >> 5));
                     let some = names.range(first..=last).map(|(hash, _, _)| hash);
@@ -390,7 +369,7 @@ mod tests {
                 }
             }
             assert_eq!(names.len(), model.len());
-            assert!(names.cells.len() <= CELLS_MAX * 2 * names.arrays.len());
+            assert!(names.arrays.is_bounded());
         }
     }
 }

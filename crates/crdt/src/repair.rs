@@ -10,6 +10,7 @@ use crate::element::{Element, Elements};
 use crate::encoding::{Item, Part, Reader, Writer, take_decoded};
 use crate::materialize::MaterializedView;
 use crate::merge::{MergeError, Touched};
+use crate::part_map::PartMap;
 use crate::store::Store;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ const GROUP_MIN: u64 = 64;
 /// The approximate size of an element in a range, without its payload.
 const ELEMENT_BYTES: usize = 8;
 /// The measured memory of a hash, a set or a sorted set, without its elements.
-const STORED_COLLECTION_BYTES: i64 = 740;
+const STORED_COLLECTION_BYTES: i64 = 560;
 
 /// Decodes a range bound: its first 16 bytes, padded with zeros.
 fn position(bytes: &[u8]) -> Position {
@@ -291,15 +292,17 @@ struct StoredBytes {
 impl StoredBytes {
     fn add<'a>(&mut self, key: &[u8], part: Part<'_>, elements: impl Iterator<Item = &'a Element>) {
         for element in elements {
-            // The overheads are measured, and bits count like members. Only a short string shares its bytes
-            // with its materialized value.
-            let (overhead, name, copies) = match part {
-                Part::String => (88, key, if element.payload.len() <= ANNOTATED_BYTES_MAX { 1 } else { 2 }),
-                Part::Member(name) | Part::Bits(name) => (130, name, 2),
-                Part::Field(name) => (180, name, 2),
-                Part::Scored(name) => (194, name, 2),
-            };
-            self.sum += (overhead + copies * (name.len() + element.payload.len())) as i64;
+            let (name, payload) = (part.name().len(), element.payload.len());
+            // The overheads of materialized values are measured, and bits count like members. Only a short
+            // string shares its bytes with its materialized value.
+            let stored = PartMap::bytes_of(part.name(), core::slice::from_ref(element)) as usize;
+            self.sum += match part {
+                Part::String => {
+                    88 + (key.len() + payload) * if payload <= ANNOTATED_BYTES_MAX { 1 } else { 2 }
+                }
+                Part::Member(_) | Part::Bits(_) | Part::Field(_) => stored + 12 + name + payload,
+                Part::Scored(_) => stored + 36 + 2 * name + payload,
+            } as i64;
             if part != Part::String && self.collection.as_deref() != Some(key) {
                 self.sum += STORED_COLLECTION_BYTES + 2 * key.len() as i64;
                 self.collection = Some(key.to_vec());

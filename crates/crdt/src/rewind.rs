@@ -92,8 +92,10 @@ impl Store {
         self.each_part(&future, keyspace, |store, loc| match rewrite {
             Rewrite::Restamp => store.restamp(now, latest, loc),
             Rewrite::Copy => {
-                let ahead = store.elements(loc).iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
-                store.write_copies(now, loc, ahead.cloned().collect());
+                let elements = store.elements(loc);
+                let ahead = elements.iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
+                let ahead = ahead.cloned().collect();
+                store.write_copies(now, loc, ahead);
             }
         });
         let mut stale: Vec<(DatabaseId, Box<[u8]>)> =
@@ -180,7 +182,7 @@ impl Store {
 
     /// Rewrites the elements of a part that are stamped later than `latest`.
     fn restamp(&mut self, now: UnixMillis, latest: u64, loc: Location<'_>) {
-        let elements = Elements::from(self.elements(loc));
+        let elements = Elements::from(&self.elements(loc)[..]);
         let future = |element: &Element| stamp_of(element).filter(|stamp| stamp.time > latest);
         let mut stamps: BTreeMap<Stamp, Stamp> =
             elements.iter().filter_map(future).map(|stamp| (stamp, stamp)).collect();

@@ -69,7 +69,7 @@ impl Snapshot {
             for (_, key, part, elements) in
                 data.iter().flat_map(|data| data.parts_of_entries(position, position))
             {
-                self.preserved.part((database, key), part, &[], elements);
+                self.preserved.part((database, key), part, &[], &elements);
             }
             if self.preserved.len() >= PRESERVED_CHUNK_BYTES {
                 self.preserved_chunks.push_back(chunk_of(&core::mem::take(&mut self.preserved)));
@@ -136,7 +136,7 @@ impl Snapshot {
             }
             last = Some(at);
             if !self.changed.contains(&(database, at)) {
-                writer.part((database, key), part, &[], elements);
+                writer.part((database, key), part, &[], &elements);
             }
         }
         self.flushed.remove(&database);

@@ -6,7 +6,7 @@ use crate::batch::{Batch, Delta};
 use crate::cell::{self, Edit};
 use crate::data::{DatabaseState, FULL_RANGE, Location, Position, sort_by_dot};
 use crate::deferred::DeferredFlushes;
-use crate::element::{Content, Deadline, Element, Elements, Payload, Register, Stamp, Ttl};
+use crate::element::{Content, Deadline, Element, Elements, PartElements, Payload, Register, Stamp, Ttl};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::field_ttl;
@@ -22,6 +22,7 @@ use crate::{HllMerge, View};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use base::database::Kind;
 use base::database::annotations::{Annotated, Annotations};
 use base::{Context, DatabaseId, Dot, Dots, Origin, UnixMillis};
 
@@ -266,7 +267,7 @@ impl Store {
     /// Panics if the derived state doesn't match the elements.
     pub fn check(&self, annotations: &dyn Annotations) {
         base::invariant!("no key is left open", self.open.is_none());
-        self.databases.values().for_each(|data| data.check(&self.hasher, annotations));
+        self.databases.values().for_each(|data| data.check(annotations));
     }
 }
 
@@ -275,7 +276,7 @@ impl Store {
 impl Store {
     #[inline]
     pub(crate) fn data(&mut self, database: DatabaseId) -> &mut DatabaseState {
-        self.databases.entry(database).or_insert_with(|| DatabaseState::new(database))
+        self.databases.entry(database).or_insert_with(|| DatabaseState::new(database, self.hasher))
     }
 
     /// The entry of a key; `None` if it is absent, or annotated and not open.
@@ -286,8 +287,8 @@ impl Store {
 
     /// Computes the location of a part.
     pub(crate) fn locate<'a>(&self, database: DatabaseId, key: &'a [u8], part: Part<'a>) -> Location<'a> {
-        let part_hash = if part == Part::String { 0 } else { self.hasher.of(part.name()) };
-        Location { database, key, part, at: Position::new(self.hasher.of(key), part_hash) }
+        let at = Position::new(self.hasher.of(key), 0);
+        Location { database, key, part: Part::String, at }.with_part(part, self.hasher)
     }
 
     /// The entry of the key at `loc`; `None` if the key is absent, or annotated and not open.
@@ -313,10 +314,10 @@ impl Store {
             return;
         }
         let (own, has_generations) = (self.origin, self.rules.has_generations);
-        let batch = self.batch();
         let mut new = Elements::new();
         for payload in &edit.new {
-            let mut element = Element::new(batch.next_dot(own), payload);
+            let dot = self.batch().next_dot(own);
+            let mut element = Element { dot, payload: payload.encode_with(own, &mut self.header) };
             // Label a rewritten element from before `Rule::Generations`. Without a label, its new dot would
             // make it look like a late write by a node that has no generations.
             let is_value = loc.part == Part::String && !element.is_counter();
@@ -374,7 +375,7 @@ impl Store {
     /// Replaces the contents of a part with a value. A string's value without a label begins a generation.
     pub(crate) fn put(&mut self, loc: Location<'_>, (value, ttl): (&[u8], Ttl), now: UnixMillis) {
         let stamp = self.stamp(now);
-        let mut edit = self.removal(self.elements(loc));
+        let mut edit = self.removal(&self.elements(loc));
         if ttl.label.is_none() {
             // Remove the old TTLs. Concurrent increments of the old value lose against the new value, so they
             // need no TTL.
@@ -393,7 +394,7 @@ impl Store {
         let elements = self.elements(loc);
         if loc.part == Part::String && self.entry_of(loc).is_some_and(Entry::has_bits) {
             self.remove_parts(loc.database, loc.key, |part| matches!(part, Part::Bits(_)));
-        } else if let Some((edit, encoded)) = cell::increment(elements, unit, dot, sum, ttl) {
+        } else if let Some((edit, encoded)) = cell::increment(&elements, unit, dot, sum, ttl) {
             self.write(loc, &edit);
             return encoded;
         }
@@ -403,7 +404,7 @@ impl Store {
 
     /// Adds a set member. An existing member gets a new dot, so that the add wins over a concurrent remove.
     pub(crate) fn insert(&mut self, loc: Location<'_>, ttl: Ttl) {
-        let mut edit = self.removal(self.elements(loc));
+        let mut edit = self.removal(&self.elements(loc));
         edit.new.push(Payload { ttl, content: Content::Member });
         self.write(loc, &edit);
     }
@@ -411,8 +412,9 @@ impl Store {
     /// Deletes a part.
     pub(crate) fn remove(&mut self, database: DatabaseId, key: &[u8], part: Part<'_>) {
         let loc = self.locate(database, key, part);
-        if cell::has_data(self.elements(loc)) {
-            let edit = self.removal(self.elements(loc));
+        let elements = self.elements(loc);
+        if cell::has_data(&elements) {
+            let edit = self.removal(&elements);
             self.write(loc, &edit);
         }
     }
@@ -426,8 +428,8 @@ impl Store {
     ) {
         let Some(entry) = self.entry(database, key) else { return };
         // A bitmap's deletion is marked once, before any of its parts is removed.
-        let is_divided = entry.parts(0, u64::MAX).nth(UNDIVIDED_PARTS_MAX).is_some()
-            && !entry.parts(0, u64::MAX).any(|(_, part, _)| matches!(part, Part::Bits(_)));
+        let is_divided =
+            entry.part_count() > UNDIVIDED_PARTS_MAX && entry.parts_of(Kind::String).next().is_none();
         let width = if is_divided { u64::MAX / REMOVAL_STEPS } else { u64::MAX };
         let mut next_hash = Some(0);
         while let Some((first, entry)) = next_hash.and_then(|hash| Some((hash, self.entry(database, key)?))) {
@@ -435,7 +437,7 @@ impl Store {
             let removed =
                 entry.parts(first, last).filter(|(_, part, all)| wanted(*part) && cell::has_data(all));
             let edits =
-                removed.map(|(_, part, elements)| (PartName::of(part), self.removal(elements))).collect();
+                removed.map(|(_, part, elements)| (PartName::of(part), self.removal(&elements))).collect();
             self.apply_removals(database, key, edits);
             next_hash = last.checked_add(1);
         }
@@ -476,7 +478,7 @@ impl Store {
                 let new = cell::surviving_baselines(&elements, self.owns_origin());
                 let new: Elements = new.iter().map(|payload| Element::new(Dot::default(), payload)).collect();
                 baselines
-                    .extend((!new.is_empty()).then(|| (InlineBytes::from(key), PartName::of(part), new)));
+                    .extend((!new.is_empty()).then(|| (<InlineBytes>::from(key), PartName::of(part), new)));
             }
         }
         let seen = self.context.clone();
@@ -495,7 +497,7 @@ impl Store {
         let Some(entry) = self.entry(database, key) else { return };
         let parts = entry.parts(0, u64::MAX).filter(|(_, _, elements)| !cell::is_empty(elements));
         let parts: Vec<_> =
-            parts.map(|(_, part, elements)| (PartName::of(part), Elements::from(elements))).collect();
+            parts.map(|(_, part, elements)| (PartName::of(part), Elements::from(&elements[..]))).collect();
         for (part, elements) in parts {
             if base::bug!(self.bugs.ttl_changes_keep_dots) {
                 self.edit(self.locate(database, key, part.part()), |elements| {
@@ -516,7 +518,7 @@ impl Store {
         let visible =
             parts.filter(|(_, part, elements)| entry.is_visible(*part) && !cell::is_empty(elements));
         let Some((part, elements)) =
-            visible.map(|(_, part, elements)| (PartName::of(part), Elements::from(elements))).next()
+            visible.map(|(_, part, elements)| (PartName::of(part), Elements::from(&elements[..]))).next()
         else {
             return;
         };
@@ -524,8 +526,8 @@ impl Store {
         self.write(self.locate(database, key, part.part()), &edit);
     }
 
-    pub(crate) fn elements(&self, loc: Location<'_>) -> &[Element] {
-        self.entry_of(loc).map_or(&[], |entry| entry.part(loc.at.part(), loc.part))
+    pub(crate) fn elements(&self, loc: Location<'_>) -> PartElements<'_> {
+        self.entry_of(loc).map_or_else(PartElements::default, |entry| entry.part(loc.at.part(), loc.part))
     }
 
     fn removal<'a>(&self, elements: &[Element]) -> Edit<'a> {

@@ -6,7 +6,7 @@
 //! commands are rejected earlier, and their mutators here change nothing.
 
 use crate::data::Location;
-use crate::element::{Deadline, Element, Ttl};
+use crate::element::{Deadline, Element, PartElements, Ttl};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::field_ttl;
@@ -74,31 +74,36 @@ impl<'a> View<'a> {
     fn kept_field_deadline(&self, key: &[u8], field: &[u8]) -> Deadline {
         let hash = self.keyspace.hash(key).ok().flatten();
         match hash.and_then(|hash| hash.expires_at(field, self.keyspace.now())) {
-            Some(_) => field_ttl::deadline(self.store.elements(self.locate(key, Part::Field(field)))),
+            Some(_) => field_ttl::deadline(&self.store.elements(self.locate(key, Part::Field(field)))),
             None => Deadline::UNSET,
         }
     }
 
     /// Returns the deadline and generations that a write inherits from its key. If the key isn't visible, any
     /// leftover data has expired and is removed, and a generation begins.
-    fn begin_write(&mut self, key: &[u8]) -> Target {
-        let (loc, now) = (self.locate(key, Part::String), self.now());
-        if self.keyspace.expires_at(key).is_some() {
+    fn begin_write(&mut self, loc: Location<'_>) -> Target {
+        self.begin_write_to(loc, self.keyspace.expires_at(loc.key).is_some())
+    }
+
+    /// Like `begin_write`, for a caller that knows whether the key is visible.
+    fn begin_write_to(&mut self, loc: Location<'_>, is_visible: bool) -> Target {
+        let (loc, now) = (loc.string(), self.now());
+        if is_visible {
             return self.store.target_of(loc, now);
         }
         if self.store.open.is_none() {
-            self.release(key);
+            self.store.unpack(loc, self.keyspace);
         }
-        self.store.remove_parts(self.database, key, |_| true);
+        self.store.remove_parts(self.database, loc.key, |_| true);
         self.store.begin_generation(loc, Deadline::UNSET, now)
     }
 
     /// Returns the deadline and generations that a write to a hash field inherits. Unlike `begin_write`, this
     /// keeps the other fields even if all have expired, because another node may have extended them.
-    fn begin_field_write(&mut self, key: &[u8]) -> Target {
-        let (loc, now) = (self.locate(key, Part::String), self.now());
+    fn begin_field_write(&mut self, loc: Location<'_>, is_visible: bool) -> Target {
+        let (loc, now) = (loc.string(), self.now());
         if !self.store.keeps_hidden_fields(loc, now) {
-            return self.begin_write(key);
+            return self.begin_write_to(loc, is_visible);
         }
         self.store.begin_generation(loc, Deadline::UNSET, now)
     }
@@ -151,7 +156,7 @@ impl<'a> View<'a> {
         let (store, keyspace) = (&mut *self.store, &*self.keyspace);
         let ttl = store
             .begin_generation(store.locate(database, key, Part::String), until, now)
-            .ttl(store.origin(), || &[]);
+            .ttl(store.origin(), PartElements::default);
         if let Ok(Some(value)) = keyspace.string(key) {
             store.put(store.locate(database, key, Part::String), (&value.bytes(), Ttl::of_key(until)), now);
         } else if let Ok(Some(hash)) = keyspace.hash(key) {
@@ -304,14 +309,15 @@ impl Database for View<'_> {
             return;
         }
         self.store.open(loc, self.keyspace);
-        let target = self.begin_write(key);
+        let target = self.begin_write(loc);
         let sum = self.store.add(loc, (sum, self.ttl_of(&target, loc)), target.now);
         self.store.put_and_close(loc, &sum, Expiry::Keep, self.keyspace);
     }
 
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType> {
         self.with_open(key, |view| {
-            let (loc, target) = (view.locate(key, Part::String), view.begin_write(key));
+            let loc = view.locate(key, Part::String);
+            let target = view.begin_write(loc);
             let length = view.keyspace.splice_string(key, offset, part)?;
             if !part.is_empty() {
                 if view.store.entry_of(loc).is_some_and(Entry::has_bits) {
@@ -339,7 +345,7 @@ impl Database for View<'_> {
         if !has_bits || self.keyspace.kind(key).is_some() && self.store.elements(loc).iter().any(is_counter) {
             return if is_changed { self.splice_string(key, offset, part).map(drop) } else { Ok(()) };
         }
-        let target = self.begin_write(key);
+        let target = self.begin_write(loc);
         self.store.set_bits(loc, offset, part, mask, &target);
         if is_changed { self.keyspace.splice_string(key, offset, part).map(drop) } else { Ok(()) }
     }
@@ -454,12 +460,12 @@ impl Hashes for View<'_> {
         expiry: Expiry,
     ) -> Result<usize, WrongType> {
         let now = self.now();
-        self.keyspace.hash(key)?;
+        let (is_visible, key_loc) = (self.keyspace.hash(key)?.is_some(), self.locate(key, Part::String));
         let kept: Vec<_> = match expiry {
             Expiry::Keep => fields.iter().map(|(field, _)| self.kept_field_deadline(key, field)).collect(),
             _ => Vec::new(),
         };
-        let target = self.begin_field_write(key);
+        let target = self.begin_field_write(key_loc, is_visible);
         for (index, (field, value)) in fields.iter().enumerate() {
             let field_deadline = match expiry {
                 Expiry::At(at) if at <= now => {
@@ -469,7 +475,7 @@ impl Hashes for View<'_> {
                 Expiry::At(at) => Deadline(at.0),
                 _ => kept.get(index).copied().unwrap_or_default(),
             };
-            let loc = self.locate(key, Part::Field(field));
+            let loc = key_loc.with_part(Part::Field(field), self.store.hasher);
             self.store.put(loc, (value, Ttl { field: field_deadline, ..self.ttl_of(&target, loc) }), now);
         }
         let new = self.keyspace.hash_set(key, fields, expiry)?;
@@ -481,7 +487,9 @@ impl Hashes for View<'_> {
 
     fn hash_add(&mut self, key: &[u8], field: &[u8], sum: &[u8]) -> Result<(), WrongType> {
         let now = self.now();
-        let exists = self.keyspace.hash(key)?.is_some_and(|hash| hash.expires_at(field, now).is_some());
+        let hash = self.keyspace.hash(key)?;
+        let (is_visible, exists) =
+            (hash.is_some(), hash.is_some_and(|it| it.expires_at(field, now).is_some()));
         let loc = self.locate(key, Part::Field(field));
         if exists {
             self.store.remove_ended_of_field(loc);
@@ -489,7 +497,8 @@ impl Hashes for View<'_> {
             // Any leftover elements of the field have expired.
             self.store.remove(self.database, key, Part::Field(field));
         }
-        let (field_deadline, target) = (self.kept_field_deadline(key, field), self.begin_field_write(key));
+        let (field_deadline, target) =
+            (self.kept_field_deadline(key, field), self.begin_field_write(loc, is_visible));
         let sum = self.store.add(loc, (sum, Ttl { field: field_deadline, ..self.ttl_of(&target, loc) }), now);
         self.keyspace.hash_add(key, field, &sum)
     }
@@ -533,10 +542,10 @@ impl Sets for View<'_> {
     }
 
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
-        self.keyspace.set(key)?;
-        let target = self.begin_write(key);
+        let (is_visible, key_loc) = (self.keyspace.set(key)?.is_some(), self.locate(key, Part::String));
+        let target = self.begin_write_to(key_loc, is_visible);
         for member in members {
-            let loc = self.locate(key, Part::Member(member));
+            let loc = key_loc.with_part(Part::Member(member), self.store.hasher);
             self.store.insert(loc, self.ttl_of(&target, loc));
         }
         self.keyspace.set_add(key, members)
@@ -558,18 +567,21 @@ impl SortedSets for View<'_> {
     }
 
     fn sorted_set_put(&mut self, key: &[u8], members: &[(&[u8], f64)]) -> Result<usize, WrongType> {
-        self.keyspace.sorted_set(key)?;
-        let target = self.begin_write(key);
+        let (is_visible, key_loc) =
+            (self.keyspace.sorted_set(key)?.is_some(), self.locate(key, Part::String));
+        let target = self.begin_write_to(key_loc, is_visible);
         for (member, score) in members {
-            let (loc, score) = (self.locate(key, Part::Scored(member)), score.to_bits().to_le_bytes());
+            let loc = key_loc.with_part(Part::Scored(member), self.store.hasher);
+            let score = score.to_bits().to_le_bytes();
             self.store.put(loc, (&score, self.ttl_of(&target, loc)), target.now);
         }
         self.keyspace.sorted_set_put(key, members)
     }
 
     fn sorted_set_add(&mut self, key: &[u8], member: &[u8], sum: f64) -> Result<(), WrongType> {
-        self.keyspace.sorted_set(key)?;
-        let (loc, target) = (self.locate(key, Part::Scored(member)), self.begin_write(key));
+        let (is_visible, loc) =
+            (self.keyspace.sorted_set(key)?.is_some(), self.locate(key, Part::Scored(member)));
+        let target = self.begin_write_to(loc, is_visible);
         let sum = self.store.add(loc, (&sum.to_bits().to_le_bytes(), self.ttl_of(&target, loc)), target.now);
         let bits = <[u8; 8]>::try_from(&sum[..]).map(u64::from_le_bytes).expect("a score has eight bytes");
         self.keyspace.sorted_set_add(key, member, f64::from_bits(bits))

@@ -18,6 +18,7 @@
 //! With a value cache (see `cold`), the record of a clean value stores its `Location` in place of an
 //! annotation. The record of a cold value stores its `Location` in place of the value.
 
+use crate::capacity::size_class;
 use crate::cold::location::{self, Location};
 use crate::types::FieldExpiry;
 use base::database::Kind;
@@ -43,8 +44,8 @@ pub(crate) const REVISION_MAX: u64 = (1 << (8 * REVISION_BYTES)) - 1;
 /// Encodes the absence of a deadline.
 const NEVER: u64 = u64::MAX;
 
-/// The size to which a small allocation is rounded up.
-const ALLOCATION_STEP: u64 = 16;
+/// A shorter record is accounted with this size.
+const RECORD_BYTES_MIN: u64 = 32;
 /// The memory of a record's entry in its slot: the position, the pointer, the array's spare capacity, and the
 /// gaps that growing arrays leave in the allocator's pages.
 const ENTRY_BYTES: u64 = 36;
@@ -368,9 +369,9 @@ impl Record {
     pub(crate) fn cost(&self) -> u64 {
         let (length, collection_bytes) =
             if self.0[0] & LOCATED == 0 { (self.0.len(), 0) } else { self.size_if_dirty() };
-        let bytes = (length as u64).next_multiple_of(ALLOCATION_STEP);
+        let bytes = size_class(length) as u64;
         let deadlines = u64::from(self.deadline().is_some()) + u64::from(self.field_expiry().first.is_some());
-        bytes.max(2 * ALLOCATION_STEP) + ENTRY_BYTES + deadlines * DEADLINE_BYTES + collection_bytes
+        bytes.max(RECORD_BYTES_MIN) + ENTRY_BYTES + deadlines * DEADLINE_BYTES + collection_bytes
     }
 
     /// The length that this record would have if its value were dirty, and the memory of its cold collection,

@@ -159,6 +159,24 @@ impl Slot {
         }
     }
 
+    /// Gives one array the capacity that it would need if the slot had `mean_len` entries. Successive values
+    /// of `mean_len` select the arrays in turn. An array with less than half of its share is left alone.
+    #[inline]
+    pub(crate) fn grow_ahead(&mut self, mean_len: usize) {
+        let (entries, depth) = match self {
+            Slot::Small(entries) => (entries, 0),
+            Slot::Large(directory) => {
+                let index = mean_len % directory.leaves.len();
+                let leaf = &mut directory.leaves[index];
+                (&mut leaf.entries, leaf.depth)
+            }
+        };
+        let (len, share) = (entries.len(), (mean_len >> depth).min(LEAF_MAX));
+        if len < share && share <= 2 * len {
+            capacity::reserve(entries, share - len);
+        }
+    }
+
     /// Removes the located entry.
     pub(crate) fn remove(&mut self, entry_index: EntryIndex) -> Entry {
         match self {
@@ -511,6 +529,19 @@ mod tests {
                 other[at] = 8;
                 assert!(!super::is_same(&key, &other), "{at} of {length}");
             }
+        }
+    }
+
+    #[test]
+    fn an_array_grows_ahead_to_at_most_twice_its_length() {
+        let placement = Placement::new([3, 4]);
+        for (keys, mean_len, capacity) in
+            [(0, 1, 0), (20, 10, 21), (20, 32, 32), (20, 41, 21), (70, 999, 128)]
+        {
+            let mut slot = filled(&placement, keys);
+            slot.grow_ahead(mean_len);
+            let Slot::Small(entries) = slot else { panic!("{keys} keys fit into one array") };
+            assert_eq!(entries.capacity(), capacity, "{keys}, {mean_len}");
         }
     }
 

@@ -70,6 +70,16 @@ impl Page {
         })
     }
 
+    /// Makes one array, in turn, keep up with the mean length of the slots. Call it after each insertion.
+    ///
+    /// All arrays pass through the allocator's size classes at about the same time. The few arrays that lag
+    /// behind would keep the nearly empty memory pages of several classes resident.
+    #[inline]
+    fn grow_ahead(&mut self) {
+        let len = self.len as usize;
+        self.slots[len % SLOTS].grow_ahead(len / SLOTS);
+    }
+
     /// Moves the slots from `at` on into a new page.
     fn split_off(&mut self, at: usize) -> Box<Self> {
         let mut upper = Self::empty();
@@ -173,6 +183,7 @@ impl Table {
         page.slots[slot].insert(entry_index, entry);
         page.occupied.set(slot, true);
         page.len += 1;
+        page.grow_ahead();
         self.len += 1;
     }
 

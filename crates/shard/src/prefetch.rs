@@ -40,7 +40,7 @@ pub(crate) fn prefetch_entry(keyspace: &Keyspace, available: Option<&Store>, res
         return usize::MAX;
     }
     let mut prefetches = [None; PREFETCH_BATCH_MAX];
-    let mut crdt_prefetches = [const { None }; PREFETCH_BATCH_MAX];
+    let mut crdt_prefetches = [None; PREFETCH_BATCH_MAX];
     let mut peeks = [Peek::default(); PREFETCH_BATCH_MAX];
     let (mut count, mut previous, mut runs) = (0, None, 0);
     for (entry, peek) in prefetches.iter_mut().zip(peek_batch(rest)) {
@@ -50,9 +50,19 @@ pub(crate) fn prefetch_entry(keyspace: &Keyspace, available: Option<&Store>, res
             crdt_prefetches[count] =
                 available.zip(*entry).and_then(|(store, key)| store.prefetch(database, key.hash()));
             runs += 1;
+        } else {
+            crdt_prefetches[count] = crdt_prefetches[count - 1];
         }
         peeks[count] = peek;
         count += 1;
+    }
+    if count >= PREFETCH_MIN && available.is_some() {
+        crdt_prefetches.iter().flatten().for_each(crdt::Prefetch::slots);
+        crdt_prefetches.iter().flatten().for_each(crdt::Prefetch::entry);
+        crdt_prefetches.iter().flatten().for_each(crdt::Prefetch::elements);
+        for (lookup, peek) in crdt_prefetches.iter().zip(&peeks) {
+            lookup.iter().for_each(|lookup| lookup.part(|kind| peek.member(kind)));
+        }
     }
     if count >= PREFETCH_MIN && runs == 1 {
         let Peek { database, key, last, .. } = peeks[0];
@@ -62,11 +72,6 @@ pub(crate) fn prefetch_entry(keyspace: &Keyspace, available: Option<&Store>, res
     }
     if count >= PREFETCH_MIN {
         prefetch_batch(&prefetches, true);
-        if available.is_some() {
-            crdt_prefetches.iter().flatten().for_each(crdt::Prefetch::slots);
-            crdt_prefetches.iter().flatten().for_each(crdt::Prefetch::entry);
-            crdt_prefetches.iter().flatten().for_each(crdt::Prefetch::elements);
-        }
     }
     count.max(1)
 }

@@ -132,8 +132,8 @@ pub(crate) fn without_ended(elements: &[Element]) -> Cow<'_, [Element]> {
     left
 }
 
-/// Whether some of a field's elements may have ended. Only increments make elements end, because a later plain
-/// value wins over the expired elements anyway.
+/// Whether some of a field's elements may have ended. Only increments make elements end, because a later
+/// plain value wins over the expired elements anyway.
 pub(crate) fn may_have_ended(elements: &[Element]) -> bool {
     elements.iter().any(Element::is_counter) && elements.iter().any(Element::has_ttl)
 }

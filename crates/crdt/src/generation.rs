@@ -120,7 +120,7 @@ impl Entry {
     /// The generations of the visible value, oldest first.
     pub(crate) fn lifetimes(&self) -> Lifetimes {
         let mut all = Lifetimes::new();
-        // Without a string, a key has no TTL elements. One generation then ends at the deadline that it carries.
+        // Without a string, a key has no TTL elements. Its only generation ends at the carried deadline.
         if let ([], [collection]) = (self.string(), self.collections())
             && let Some((generation, carried)) = collection.key_deadlines.only()
             && collection.live > 0

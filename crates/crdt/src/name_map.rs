@@ -33,8 +33,8 @@ const LINE_BYTES: usize = 64;
 /// Array slots per cache line.
 const SLOTS_PER_LINE: usize = 4;
 
-/// An ordered map. The upper bits of a hash select a sorted array, and the next bits estimate the index in it,
-/// because hashes are uniform. So the memory for many lookups can be prefetched together.
+/// An ordered map. The upper bits of a hash select a sorted array, and the next bits estimate the index in
+/// it, because hashes are uniform. So the memory for many lookups can be prefetched together.
 #[derive(Clone, Debug)]
 pub(crate) struct NameMap<T> {
     arrays: Directory<Array<T>>,

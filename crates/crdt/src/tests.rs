@@ -32,6 +32,7 @@ mod generations;
 /// Lattice laws for every type.
 mod laws;
 /// Randomized comparison of several replicas with a reference model.
+mod memory;
 mod model;
 /// Anti-entropy ranges, and snapshots.
 mod ranges;

@@ -471,3 +471,21 @@ fn kind_of(code: u8) -> Option<Kind> {
     use Kind::*;
     [String, List, Set, SortedSet, Hash, Stream, Json, Bloom].get(usize::from(code)).copied()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_accounted_with_its_whole_size_class() {
+        let meta = RecordMeta {
+            kind: Kind::String,
+            expires_at: None,
+            revision: Revision(1),
+            access: 0,
+            frequency: 0,
+        };
+        let cost = |length| Record::zeroed(meta, b"k", length).cost() - ENTRY_BYTES;
+        assert_eq!([0, 30, 120, 1_010].map(cost), [32, 48, 160, 1_280]);
+    }
+}

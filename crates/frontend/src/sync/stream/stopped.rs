@@ -17,15 +17,20 @@ const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// A stopped replica that hasn't asked for this long has gone, and is no longer reported.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The limit that replaces `SILENCE_MAX` after a failed resynchronization. A replica asks again only once it
-/// has loaded its snapshot.
-const LOADING_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// After a failed resynchronization, a replica asks again only once it has loaded its snapshot. So the
+/// replica may be silent for this time, plus the time that this node's data takes at
+/// `LOADED_BYTES_PER_MS_MIN`.
+const LOADING_SILENCE_MIN: Duration = Duration::from_secs(60);
+/// The slowest expected rate at which a replica loads a snapshot: 4 MB a second.
+const LOADED_BYTES_PER_MS_MIN: u64 = 4000;
 
 #[derive(Debug)]
 pub(super) struct Stopped {
     pub(super) reason: String,
     /// Whether the reason is a failed resynchronization, which stays true while the next one runs.
     has_failed: bool,
+    /// How long the replica is reported without asking again.
+    silence_max: Duration,
     asked_at: Time,
 }
 
@@ -106,7 +111,11 @@ impl Exporter<'_> {
     /// Reports a replica until it is online, because it was dropped before it had loaded its snapshot.
     pub(super) fn record_failed_sync(&mut self, address: Address, why: &str) {
         let reason = format!("its last resynchronization has failed: {why}");
-        self.stream.stopped.insert(address, Stopped { reason, has_failed: true, asked_at: self.env.now() });
+        let loading = Duration::from_millis(self.raft.memory().used_bytes() / LOADED_BYTES_PER_MS_MIN);
+        let silence_max = LOADING_SILENCE_MIN + loading;
+        self.stream
+            .stopped
+            .insert(address, Stopped { reason, has_failed: true, silence_max, asked_at: self.env.now() });
     }
 
     /// Stops reporting the replicas that no longer try to attach.
@@ -116,7 +125,7 @@ impl Exporter<'_> {
             if followers.values().any(|follower| follower.address == *address) {
                 stopped.asked_at = now;
             }
-            now.since(stopped.asked_at) < if stopped.has_failed { LOADING_SILENCE_MAX } else { SILENCE_MAX }
+            now.since(stopped.asked_at) < stopped.silence_max
         });
     }
 
@@ -124,6 +133,9 @@ impl Exporter<'_> {
         if self.stream.stopped.get(&address).is_none_or(|known| known.reason != reason) {
             self.env.log(Level::Warn, format!("replica {address} is stopped, and keeps its data: {reason}"));
         }
-        self.stream.stopped.insert(address, Stopped { reason, has_failed: false, asked_at: self.env.now() });
+        self.stream.stopped.insert(
+            address,
+            Stopped { reason, has_failed: false, silence_max: SILENCE_MAX, asked_at: self.env.now() },
+        );
     }
 }

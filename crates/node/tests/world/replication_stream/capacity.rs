@@ -35,20 +35,41 @@ fn a_stalled_replica_is_disconnected_before_its_output_exceeds_the_cap() {
     }
 }
 
+/// Begins a full resynchronization that the replica doesn't acknowledge.
+fn begin_sync(world: &mut World) -> Connection {
+    let replica = world.connect(1);
+    world.call(replica, "REPLCONF listening-port 6380 capa eof");
+    world.send(replica, &request(&["PSYNC", "?", "-1"]));
+    world.run_for(Duration::from_secs(1));
+    replica
+}
+
+/// Makes a resynchronization fail, by writing more than the node buffers for a replica.
+fn outrun_snapshot(world: &mut World, client: Connection) {
+    let replica = begin_sync(world);
+    (0..60).for_each(|_| _ = world.call_args(client, &["SET", "key", &"v".repeat(50_000)]));
+    assert!(world.client(replica).closed);
+}
+
+#[test]
+fn a_silent_replica_is_reported_for_longer_if_it_has_more_data_to_load() {
+    let mut world = capped();
+    let client = world.connect(1);
+    for nth in 0..50 {
+        assert_eq!(world.call_args(client, &["SET", &format!("key{nth}"), &"v".repeat(50_000)]), "+OK\r\n");
+    }
+    outrun_snapshot(&mut world, client);
+    world.run_for(Duration::from_millis(60_300));
+    assert!(world.call(client, "INFO").contains("stopped"), "the replica may still be loading");
+    world.run_for(Duration::from_secs(2));
+    assert!(!world.call(client, "INFO").contains("stopped"), "the replica has gone");
+}
+
 #[test]
 fn a_replica_whose_snapshot_is_outrun_by_writes_is_reported_until_it_is_online() {
     let mut world = capped();
     let client = world.connect(1);
-    let begin_sync = |world: &mut World| {
-        let replica = world.connect(1);
-        world.call(replica, "REPLCONF listening-port 6380 capa eof");
-        world.send(replica, &request(&["PSYNC", "?", "-1"]));
-        world.run_for(Duration::from_secs(1));
-        replica
-    };
-    let first = begin_sync(&mut world);
-    (0..60).for_each(|_| _ = world.call_args(client, &["SET", "key", &"v".repeat(50_000)]));
-    assert!(world.client(first).closed);
+    outrun_snapshot(&mut world, client);
     world.run_for(Duration::from_secs(30));
     assert!(world.call(client, "INFO").contains("stopped"), "the replica may still be loading");
 

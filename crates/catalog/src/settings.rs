@@ -40,17 +40,21 @@ pub fn parse<T>(
     Some((found.key, text.clone().and_then(found.read)))
 }
 
-/// All names and aliases with their current values.
-pub fn show<T: Default>(all: &[ClusterParameter<T>], catalog: &Catalog) -> Vec<(&'static str, String)> {
-    let defaults = T::default();
-    all.iter()
-        .flat_map(|parameter| {
-            let stored = catalog.setting(parameter.key).map(str::to_string);
-            let value = stored.unwrap_or_else(|| (parameter.show)(&defaults));
-            [(parameter.key, value.clone()), (parameter.alias, value)]
-        })
-        .filter(|(name, _)| !name.is_empty())
-        .collect()
+/// Adds the names and aliases that are `wanted` to `found`, with their current values.
+pub fn show<T: Default>(
+    all: &[ClusterParameter<T>],
+    catalog: &Catalog,
+    wanted: impl Fn(&str) -> bool,
+    found: &mut Vec<(&'static str, String)>,
+) {
+    for parameter in all {
+        for name in [parameter.key, parameter.alias] {
+            if !name.is_empty() && wanted(name) {
+                let stored = catalog.setting(parameter.key).map(str::to_string);
+                found.push((name, stored.unwrap_or_else(|| (parameter.show)(&T::default()))));
+            }
+        }
+    }
 }
 
 /// Builds the `T` that the catalog's settings configure.

@@ -451,11 +451,11 @@ impl ConfigCommand {
         let Some((name, rest)) = arguments.split_first() else {
             return Err("ERR wrong number of arguments for 'config' command".to_string());
         };
-        let name = String::from_utf8_lossy(name.as_ref()).into_owned();
-        let rest: Vec<&[u8]> = rest.iter().map(AsRef::as_ref).collect();
+        let name = String::from_utf8_lossy(name.as_ref());
+        let rest = shard::op::args_of(rest);
         let lower = name.to_ascii_lowercase();
-        match (lower.as_str(), rest.as_slice()) {
-            ("get", [_, ..]) => Ok(Self::Get(rest.into_iter().map(<[u8]>::to_vec).collect())),
+        match (lower.as_str(), &rest[..]) {
+            ("get", [_, ..]) => Ok(Self::Get(rest.iter().map(|pattern| pattern.to_vec()).collect())),
             ("set", [_, _, ..]) => parse_set(&rest, config, catalog).map(Self::Set),
             ("resetstat", []) => Ok(Self::ResetStat),
             ("rewrite", []) => Err("ERR The server is running without a config file".to_string()),
@@ -571,26 +571,28 @@ pub(crate) fn get<A: AsRef<[u8]>>(
     config: &Config,
     catalog: &Catalog,
 ) -> Vec<(&'static str, String)> {
-    let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.as_ref().to_ascii_lowercase()).collect();
-    let matches = |pattern: &[u8], name: &str| {
-        pattern == name.as_bytes()
-            || (!HIDDEN.contains(&name) && command::glob::matches(pattern, name.as_bytes()))
+    let is_glob = |pattern: &&[u8]| pattern.iter().any(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'));
+    let globs: Vec<_> =
+        patterns.iter().map(A::as_ref).filter(is_glob).map(<[u8]>::to_ascii_lowercase).collect();
+    let wanted = |name: &str| {
+        patterns.iter().any(|pattern| pattern.as_ref().eq_ignore_ascii_case(name.as_bytes()))
+            || globs
+                .iter()
+                .any(|glob| command::glob::matches(glob, name.as_bytes()) && !HIDDEN.contains(&name))
     };
-    let wanted = |name: &str| patterns.iter().any(|pattern| matches(pattern, name));
     let found = PARAMETERS.iter().filter(|parameter| wanted(parameter.name));
-    let found = found.map(|parameter| (parameter.name, (parameter.value)(config, catalog)));
-    let encodings = settings::show(&encodings::PARAMETERS, catalog);
-    let memory = settings::show(&catalog::settings::memory::PARAMETERS, catalog);
-    let durability = settings::show(&durability::PARAMETERS, catalog);
-    let upgrade = settings::show(&upgrade::PARAMETERS, catalog);
-    let mut failover = settings::show(&failover::PARAMETERS, catalog);
-    failover.extend(settings::show(&settings::replication::PARAMETERS, catalog));
-    failover.extend(settings::show(&settings::balance::PARAMETERS, catalog));
-    failover.extend(settings::show(&settings::reads::PARAMETERS, catalog));
-    failover.extend(settings::show(&settings::attached::PARAMETERS, catalog));
-    let ignored = settings::show(&ignored::PARAMETERS, catalog);
-    let of_cluster = [encodings, memory, durability, upgrade, failover, ignored].into_iter().flatten();
-    let mut found: Vec<_> = found.chain(of_cluster.filter(|(name, _)| wanted(name))).collect();
+    let mut found: Vec<_> =
+        found.map(|parameter| (parameter.name, (parameter.value)(config, catalog))).collect();
+    settings::show(&encodings::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&settings::memory::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&durability::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&upgrade::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&failover::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&settings::replication::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&settings::balance::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&settings::reads::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&settings::attached::PARAMETERS, catalog, wanted, &mut found);
+    settings::show(&ignored::PARAMETERS, catalog, wanted, &mut found);
     found.sort_unstable();
     found
 }

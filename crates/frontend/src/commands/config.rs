@@ -3,6 +3,7 @@
 use super::CommandResult;
 use crate::config::replication::check_replication;
 use crate::config::{ConfigChange, ConfigCommand, write_get_reply};
+use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
 use crate::frontend::Frontend;
 use catalog::command::{CatalogCommand, Setting};
 use env::request::ConnectionId;
@@ -30,7 +31,7 @@ impl Frontend<'_> {
         };
         match ConfigCommand::parse(&args[1..], self.env.config(), meta)? {
             ConfigCommand::Get(patterns) => {
-                let mut bytes = Vec::new();
+                let mut bytes = Vec::with_capacity(SHORT_REPLY_BYTES_MAX);
                 let Some(client) = self.connections.get(connection) else { return Ok(()) };
                 write_get_reply(
                     &patterns,

@@ -17,6 +17,8 @@ const REPLACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Ticks {
     last_at: Option<Time>,
+    /// Whether a stall came before the last tick.
+    has_stalled: bool,
     /// Until when the disk counts as busy. This outlasts the large write that set it, because new segments
     /// and snapshots follow such a write.
     disk_busy_until: Time,
@@ -25,9 +27,10 @@ pub(crate) struct Ticks {
 }
 
 impl MultiRaft {
-    /// Periodic work of the links, the replicas and the forwarding sessions.
-    pub fn tick(&mut self, io: &mut Io) {
-        self.ticks.discount_delays(&mut self.replicas, &mut self.detector.starvation, io.env);
+    /// Periodic work of the links, the replicas and the forwarding sessions. `planned_delay` says how much
+    /// later than usual this tick was meant to be.
+    pub fn tick(&mut self, io: &mut Io, planned_delay: Duration) {
+        self.ticks.discount_delays(&mut self.replicas, &mut self.detector.starvation, io.env, planned_delay);
         self.timekeeper().tick_election_timeout(io.env);
         if io.env.now() >= self.next_replace_check {
             self.next_replace_check = io.env.now() + REPLACE_RETRY_INTERVAL;
@@ -59,6 +62,11 @@ impl MultiRaft {
         self.tick_accesses(io.env);
         self.cancel_blocking_snapshot(io);
         io.env.retry_disk();
+    }
+
+    /// Whether the last tick was late because this node had stalled.
+    pub fn has_just_stalled(&self) -> bool {
+        self.ticks.has_stalled
     }
 
     /// Finds the shards whose time is far ahead of the clocks, and steps their time back.

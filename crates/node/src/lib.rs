@@ -25,6 +25,7 @@ mod flush;
 pub mod formation;
 mod input;
 mod node;
+mod quiet;
 mod tick;
 
 pub use crate::node::Node;

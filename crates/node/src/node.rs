@@ -5,6 +5,7 @@ use crate::control::comparison::Comparer;
 use crate::control::drain::Drain;
 use crate::control::drop_database::DatabaseDrops;
 use crate::control::rebuild::Rebuilds;
+use crate::quiet::Quiet;
 use available::Replicator;
 use available::digest::AvailableDigest;
 use backup::Backups;
@@ -47,7 +48,9 @@ pub struct Node {
     pub(crate) was_member: bool,
     /// When this node, after its removal, first had nothing left to hand over.
     pub(crate) handed_over_at: Option<Time>,
+    /// From this time on, a flush begins with a tick.
     pub(crate) next_tick: Time,
+    pub(crate) quiet: Quiet,
 }
 
 impl Node {
@@ -90,6 +93,7 @@ impl Node {
             was_member: false,
             handed_over_at: None,
             next_tick: now,
+            quiet: Quiet::default(),
         }
     }
 
@@ -265,7 +269,12 @@ impl Core for Node {
             self.coordinator.deadline(),
             self.frontend.deadline(&self.connections, self.env.now()),
         ];
-        Some(layers.into_iter().flatten().fold(self.next_tick.min(self.raft.deadline(&self.env)), Time::min))
+        Some(
+            layers
+                .into_iter()
+                .flatten()
+                .fold(self.tick_deadline().min(self.raft.deadline(&self.env)), Time::min),
+        )
     }
 
     fn check(&self) {

@@ -1,11 +1,11 @@
-//! Periodic maintenance, every 25 ms.
+//! Periodic maintenance, every 25 ms unless the node is `quiet`.
 
 use crate::Node;
 use base::{Duration, GroupId};
 use env::Io;
 
 /// The interval for work that has no deadline of its own.
-const TICK: Duration = Duration::from_millis(25);
+pub(crate) const TICK: Duration = Duration::from_millis(25);
 
 impl Node {
     /// Periodic work, from the lowest layer up.
@@ -39,7 +39,7 @@ impl Node {
             self.tick_balancer();
             self.tick_comparison();
         }
-        self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));
+        self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections), self.quiet.delay);
         if !self.env.awaits_upgrade() {
             self.available.tick(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         }
@@ -56,5 +56,6 @@ impl Node {
         self.was_member = self.was_member
             || (self.raft.service().serves_clients(&self.env, self.env.me())
                 && self.raft.leader_of(&self.env, GroupId::META).is_some());
+        self.plan_quiet();
     }
 }

@@ -7,8 +7,10 @@
 //!
 //! This affects speed only, so failed system calls are ignored.
 
+use crate::engine::{Engine, NodeCore};
 use base::Duration;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_getcpu, sched_setaffinity};
+use std::rc::Rc;
 use std::sync::OnceLock;
 use tokio::time::sleep;
 
@@ -29,12 +31,16 @@ pub fn release_thread() {
     }
 }
 
-/// Runs forever on the engine's thread. `is_contended` reports the load since its previous call.
-pub async fn colocate_threads(disk: Pid, mut is_contended: impl FnMut() -> bool) {
+/// Runs forever on the engine's thread, and sleeps while the disk is idle.
+pub async fn colocate_threads(disk: Pid, engine: Rc<Engine<impl NodeCore>>) {
     loop {
-        let pinning = is_contended().then(|| Pinning::pin(disk)).flatten();
+        engine.disk_used().await;
+        engine.take_traffic();
         sleep(PIN_PERIOD).await;
-        if let Some(pinning) = pinning {
+        while engine.take_traffic().is_contended()
+            && let Some(pinning) = Pinning::pin(disk)
+        {
+            sleep(PIN_PERIOD).await;
             pinning.unpin();
             sleep(UNPIN_PERIOD).await;
         }

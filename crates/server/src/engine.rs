@@ -38,7 +38,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use storage::DiskRequest;
 use tokio::io::AsyncRead;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, Sleep};
 
 /// The most inputs of clients that are collected before they are stepped.
@@ -122,6 +122,8 @@ pub struct Engine<C> {
     workers: Box<dyn Fn(Box<ScriptTask>)>,
     clock_jumps: ClockJumpDetector,
     traffic: RefCell<Traffic>,
+    /// Notified by each request to the disk.
+    disk_used: Notify,
     flusher: Cell<Option<Waker>>,
     flush_wanted: Cell<bool>,
     /// The task that waits for the next flush.
@@ -157,6 +159,7 @@ impl<C: NodeCore> Engine<C> {
             workers,
             clock_jumps: ClockJumpDetector::default(),
             traffic: RefCell::default(),
+            disk_used: Notify::new(),
             flusher: Cell::new(None),
             flush_wanted: Cell::new(false),
             watcher: Cell::new(None),
@@ -219,6 +222,11 @@ impl<C: NodeCore> Engine<C> {
     /// Returns and resets the I/O counts.
     pub fn take_traffic(&self) -> Traffic {
         self.traffic.take()
+    }
+
+    /// Returns once the disk has had a request since the previous call.
+    pub async fn disk_used(&self) {
+        self.disk_used.notified().await;
     }
 
     /// Returns after the next flush. Only one task at a time may wait.
@@ -348,7 +356,9 @@ impl<C: NodeCore> Engine<C> {
             self.step_short_inputs();
             let now = clock::now();
             self.flush(now);
-            let again = self.core.borrow().deadline().is_some_and(|deadline| deadline <= now);
+            let deadline = self.core.borrow().deadline();
+            self.links.keepalive.record_sleep(deadline.unwrap_or(now));
+            let again = deadline.is_some_and(|deadline| deadline <= now);
             if again || self.flush_wanted.get() || self.has_thread_inputs(None) {
                 // Yield, so that the next round starts with the sockets.
                 tokio::task::yield_now().await;
@@ -426,6 +436,7 @@ impl<C: NodeCore> Engine<C> {
             Effect::JoinReply { ticket, reply } => self.pending_joins.complete(ticket, reply),
             Effect::Disk(request) => {
                 self.traffic.borrow_mut().disk += 1;
+                self.disk_used.notify_one();
                 (self.disk)(request);
             }
             Effect::Migrate { id, address, timeout, bytes, replies } => {

@@ -133,10 +133,7 @@ pub(crate) async fn run(
             .map_err(|error| format!("the I/O threads can't be started: {error}"))?;
     } else {
         #[cfg(target_os = "linux")]
-        spawn_local(crate::affinity::colocate_threads(disk_thread, {
-            let engine = engine.clone();
-            move || engine.take_traffic().is_contended()
-        }));
+        spawn_local(crate::affinity::colocate_threads(disk_thread, engine.clone()));
     }
     spawn_local(forward_disk_completions(engine.clone(), completions));
     spawn_local(forward_script_results(engine.clone(), script_results));

@@ -25,6 +25,9 @@ const REPLACED_MAX: usize = 4;
 /// How often the supervisor checks the workers.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// The pause after a check that has found all workers idle.
+const IDLE_CHECK_EVERY: Duration = Duration::from_millis(500);
+
 /// A worker is replaced once this many consecutive checks have found it busy with a killed script.
 const OVERDUE_CHECKS_MAX: u32 = 5;
 
@@ -45,7 +48,7 @@ impl Workers {
         let mut pool = Pool::start(count, queue, done)?;
         thread::Builder::new().name("script-watch".into()).spawn(move || {
             while !pool.has_ended() {
-                thread::sleep(CHECK_EVERY);
+                thread::sleep(if pool.is_idle() { IDLE_CHECK_EVERY } else { CHECK_EVERY });
                 pool.replace_overdue();
             }
         })?;
@@ -123,6 +126,11 @@ impl<T: Task, D: Fn(T) + Clone + Send + 'static> Pool<T, D> {
     /// Whether all workers have ended, which happens when all senders are dropped.
     fn has_ended(&self) -> bool {
         self.workers.iter().all(|worker| worker.thread.is_finished())
+    }
+
+    /// Whether no worker has a task.
+    fn is_idle(&self) -> bool {
+        self.workers.iter().all(|worker| lock(&worker.status).killed.is_none())
     }
 
     /// Runs one check of the supervisor, which replaces workers that stay busy with a killed script.

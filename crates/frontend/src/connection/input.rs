@@ -34,6 +34,11 @@ impl Connections {
         }
     }
 
+    /// Whether some client waits for a reply, or for its next command to be parsed.
+    pub fn has_waiting_client(&self) -> bool {
+        self.iter().any(|client| client.pending() > 0 || client.is_suspended() || client.throttled)
+    }
+
     /// Resumes clients that were suspended without a pending command.
     pub(crate) fn resume_held(&mut self, clients: impl IntoIterator<Item = ClientId>) {
         for client in clients {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 /// As in Redis, a rate is the average over 16 intervals of 100 ms.
 const INTERVAL: Duration = Duration::from_millis(100);
-const INTERVALS: usize = 16;
+const INTERVALS: u32 = 16;
 
 /// The recent samples.
 #[derive(Debug, Default)]
@@ -39,7 +39,8 @@ impl Rates {
             return;
         }
         rates.samples.push_back((now, [counters.commands, counters.bytes_in, counters.bytes_out]));
-        if rates.samples.len() > INTERVALS + 1 {
+        // A quiet node takes its samples less often.
+        while rates.samples.get(1).is_some_and(|(at, _)| now.since(*at) >= INTERVAL * INTERVALS) {
             rates.samples.pop_front();
         }
         rates.peak_bytes = rates.peak_bytes.max(raft.memory().used_bytes());

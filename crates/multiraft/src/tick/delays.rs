@@ -6,8 +6,8 @@ use crate::groups::Replicas;
 use base::Duration;
 use env::Env;
 
-/// A longer gap between two ticks is a stall. This much of every gap still counts towards timeouts, so that
-/// even a node that stalls all the time detects a dead leader.
+/// A longer gap between two ticks is a stall, unless the node has planned to sleep longer. This much of every
+/// gap still counts towards timeouts, so that even a node that stalls all the time detects a dead leader.
 const TICK_GAP_MAX: Duration = Duration::from_millis(50);
 
 impl Ticks {
@@ -18,10 +18,12 @@ impl Ticks {
         replicas: &mut Replicas,
         starvation: &mut Starvation,
         env: &mut Env,
+        planned_delay: Duration,
     ) {
         let now = env.now();
         let gap = self.last_at.replace(now).map_or(Duration::ZERO, |last| now.since(last));
-        let stall = gap.saturating_sub(TICK_GAP_MAX);
+        let stall = gap.saturating_sub(TICK_GAP_MAX + planned_delay);
+        self.has_stalled = !stall.is_zero();
         let (user_us, system_us) = env.system_stats().cpu_us;
         starvation.record_tick(now, gap, stall, Duration::from_micros(user_us + system_us));
         if !stall.is_zero() {

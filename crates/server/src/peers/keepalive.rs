@@ -10,9 +10,10 @@ use super::Output;
 use crate::clock;
 use base::{Duration, Time};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::thread::Thread;
 
-/// The interval between keepalives. An engine that isn't stalled flushes twice as often.
+/// The interval between keepalives. A busy engine flushes twice as often.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(50);
 /// An engine that hasn't flushed for this long counts as hung.
 const STALL_MAX: Duration = Duration::from_secs(10);
@@ -20,8 +21,11 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// The state that an engine shares with its keepalive thread.
 #[derive(Default)]
 pub(crate) struct Keepalive {
-    flushed_at_ns: AtomicU64,
+    /// The time from which a stall is measured.
+    alive_at_ns: AtomicU64,
     outputs: Mutex<Vec<Weak<Output>>>,
+    /// The keepalive thread, which is parked while there are no outputs.
+    thread: OnceLock<Thread>,
 }
 
 impl Keepalive {
@@ -29,32 +33,55 @@ impl Keepalive {
     pub(crate) fn spawn(self: &Arc<Self>) -> std::io::Result<()> {
         let shared = Arc::downgrade(self);
         let thread = std::thread::Builder::new().name("keepalive".into()).spawn(move || {
-            while shared.upgrade().map(|shared| shared.send_if_stalled(clock::now())).is_some() {
-                std::thread::sleep(KEEPALIVE_INTERVAL);
+            while let Some(keepalive) = shared.upgrade() {
+                keepalive.send_if_stalled(clock::now());
+                let has_links = !keepalive.outputs().is_empty();
+                drop(keepalive);
+                if has_links { std::thread::sleep(KEEPALIVE_INTERVAL) } else { std::thread::park() }
             }
-        });
-        thread.map(drop)
+        })?;
+        self.thread.get_or_init(|| thread.thread().clone()).unpark();
+        Ok(())
     }
 
     /// Records that the engine has flushed, and so isn't stalled.
     pub(crate) fn record_flush(&self, now: Time) {
-        self.flushed_at_ns.store(now.as_nanos(), Ordering::Relaxed);
+        self.alive_at_ns.store(now.as_nanos(), Ordering::Relaxed);
+    }
+
+    /// Records that the engine may sleep until `deadline`, which isn't a stall.
+    pub(crate) fn record_sleep(&self, deadline: Time) {
+        self.alive_at_ns.fetch_max((deadline - KEEPALIVE_INTERVAL / 2).as_nanos(), Ordering::Relaxed);
     }
 
     /// Sets the links on which keepalives are sent.
     pub(super) fn set_outputs(&self, outputs: Vec<Weak<Output>>) {
-        *self.outputs.lock().unwrap_or_else(PoisonError::into_inner) = outputs;
+        *self.outputs() = outputs;
+        self.wake_thread();
     }
 
     /// Sends a keepalive on every link if the engine is stalled. Returns whether keepalives were due.
     pub(crate) fn send_if_stalled(&self, now: Time) -> bool {
-        let stall = now.since(Time::from_nanos(self.flushed_at_ns.load(Ordering::Relaxed)));
+        let stall = now.since(Time::from_nanos(self.alive_at_ns.load(Ordering::Relaxed)));
         let is_due = (KEEPALIVE_INTERVAL..STALL_MAX).contains(&stall);
         if is_due {
-            let outputs = self.outputs.lock().unwrap_or_else(PoisonError::into_inner);
-            outputs.iter().filter_map(Weak::upgrade).for_each(|output| send_keepalive(&output));
+            self.outputs().iter().filter_map(Weak::upgrade).for_each(|output| send_keepalive(&output));
         }
         is_due
+    }
+
+    fn outputs(&self) -> MutexGuard<'_, Vec<Weak<Output>>> {
+        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_thread(&self) {
+        self.thread.get().into_iter().for_each(Thread::unpark);
+    }
+}
+
+impl Drop for Keepalive {
+    fn drop(&mut self) {
+        self.wake_thread();
     }
 }
 

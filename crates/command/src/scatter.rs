@@ -214,7 +214,7 @@ pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>, dialect
 
 /// Writes a page: the cursor and the keys. `next` is the position at which the scan resumes, on any shard, or
 /// `None` when all shards are done.
-pub fn reply_page(reply: &mut Writer<'_>, next: Option<ScanPosition>, keys: &[Vec<u8>]) {
+pub fn reply_page(reply: &mut Writer<'_>, next: Option<ScanPosition>, keys: &[impl AsRef<[u8]>]) {
     reply.array(2);
     let cursor = next.map_or(Cursor(0), Cursor::for_client);
     reply.bulk(resp::number::IntegerText::unsigned(cursor.0).as_bytes());

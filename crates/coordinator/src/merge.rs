@@ -42,9 +42,8 @@ pub fn reply_of_parts(
     match spec.id {
         id::SCAN => {
             let (_, page) = parts.pop()?;
-            let keys: Vec<Vec<u8>> = page.keys.iter().map(|key| key.to_vec()).collect();
             // At the end of this shard, the scan continues at the next slot of another shard.
-            scatter::reply_page(writer, page.next.or(after), &keys);
+            scatter::reply_page(writer, page.next.or(after), &page.keys);
         }
         id::RANDOMKEY => {
             let sizes: Vec<u64> = parts.iter().map(|(_, part)| part.count).collect();

@@ -65,7 +65,8 @@ pub(crate) fn find_database(raft: &MultiRaft, arg: &[u8]) -> Result<(DatabaseInd
 }
 
 /// Binds a command to a database and protocol, and checks it against the database's mode and the write
-/// size limit. The error is the client's reply.
+/// size limit. The error is the client's reply. Inlining builds the large result in its final place.
+#[inline(always)]
 pub(crate) fn invocation_in<'a>(
     env: &Env,
     raft: &MultiRaft,
@@ -74,6 +75,19 @@ pub(crate) fn invocation_in<'a>(
     spec: &'static Spec,
     args: &[&'a [u8]],
 ) -> Result<Invocation<'a>, Cow<'static, str>> {
+    let (database, target) = checked_databases(env, raft, index, spec, args)?;
+    let (epoch, dialect) = (raft.mapping_epoch(database), env.dialect());
+    Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
+}
+
+/// Runs the checks of `invocation_in`. Returns the command's database, and the target of a MOVE or COPY.
+fn checked_databases(
+    env: &Env,
+    raft: &MultiRaft,
+    index: DatabaseIndex,
+    spec: &'static Spec,
+    args: &[&[u8]],
+) -> Result<(DatabaseId, Option<DatabaseId>), Cow<'static, str>> {
     let error_text = |error: command::Error| Cow::Owned(error.text().into_owned());
     let Some(database) = raft.database(index) else {
         return Err(raft.replicas().missing_database_error(index));
@@ -102,9 +116,7 @@ pub(crate) fn invocation_in<'a>(
             )));
         }
     }
-    let dialect = env.dialect();
-    let epoch = raft.mapping_epoch(database);
-    Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from(args) })
+    Ok((database, target))
 }
 
 /// A command that the gateway sends to a shard for its own use, always in the dialect of Redis 7.

@@ -61,7 +61,7 @@ use crate::connection::{Client, Connections, ReplyState};
 use crate::databases::{invocation_in, knows_database};
 use crate::diagnostics::slowlog::is_slow;
 use crate::dispatch::order::{Path, reject_behind_failure};
-use crate::dispatch::route::{Route, route_with_slot};
+use crate::dispatch::route::{Route, only_slot, route_command};
 use crate::frontend::Frontend;
 use crate::multi::is_immediate;
 use crate::scripts::map_reduce::is_map_reduce;
@@ -202,16 +202,11 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return true };
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         client.end_answered_batch();
-        if client.selection.is_unconfirmed() && !is_queued {
-            match self.must_confirm_selection(connection, untraced(spec, args).0) {
-                Ok(false) => {}
-                Ok(true) => return false,
-                Err(error) => {
-                    self.env.counters_mut().commands += 1;
-                    self.reject_for_catalog(connection, spec, args, &error);
-                    return true;
-                }
-            }
+        if client.selection.is_unconfirmed()
+            && !is_queued
+            && let Some(is_taken) = self.stop_for_selection(connection, spec, args)
+        {
+            return is_taken;
         }
         let Some(client) = self.connections.get(connection) else { return true };
         let (index, has_failed) = (client.database(), client.failure().is_some());
@@ -219,9 +214,13 @@ impl Frontend<'_> {
         if may_wait && !is_queued && self.must_wait_for_route(connection, spec, args) {
             return false;
         }
-        let routed =
-            (spec.scope == Scope::Keys && !is_queued).then(|| route_with_slot(self.raft, index, spec, args));
-        let route = routed.as_ref().map(|(route, _)| route);
+        let is_routed = spec.scope == Scope::Keys && !is_queued;
+        let slot = if is_routed { only_slot(self.raft, index, spec, args) } else { None };
+        let route = match slot {
+            Some(slot) => Some(&Route::One(self.raft.view().slots.group_of(slot))),
+            None if is_routed => Some(&route_command(self.raft, index, spec, args)),
+            None => None,
+        };
         let path =
             if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route, may_wait) };
         if path == Path::Wait {
@@ -257,7 +256,7 @@ impl Frontend<'_> {
             self.connections.skip_command_stats(connection);
             return true;
         }
-        let Some((route, key_slot)) = &routed else {
+        let Some(route) = route else {
             return self.sync_and_dispatch_keyless(connection, spec, args, path, may_wait);
         };
         if path == Path::Collect {
@@ -270,8 +269,27 @@ impl Frontend<'_> {
         if !self.state.monitors.is_empty() && !is_repeated {
             self.monitoring().feed(connection, spec, args);
         }
-        self.state.history.count_accesses(self.raft, index, *key_slot, spec, args);
+        self.state.history.count_accesses(self.raft, index, slot, spec, args);
         true
+    }
+
+    /// Stops a command whose connection has a SELECT that must be confirmed first. Returns `Some(false)` if
+    /// the command must wait, `Some(true)` if it was rejected, and `None` if it may proceed.
+    #[cold]
+    fn stop_for_selection(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Option<bool> {
+        match self.must_confirm_selection(connection, untraced(spec, args).0) {
+            Ok(must_wait) => must_wait.then_some(false),
+            Err(error) => {
+                self.env.counters_mut().commands += 1;
+                self.reject_for_catalog(connection, spec, args, &error);
+                Some(true)
+            }
+        }
     }
 
     /// Dispatches a command without a route, after a catalog sync if needed. Returns false if it must wait.
@@ -514,6 +532,7 @@ impl Frontend<'_> {
 
     /// Binds a command to the connection's database and protocol. On failure, replies with the error and
     /// returns `None`.
+    #[inline(always)]
     pub(crate) fn invocation<'a>(
         &mut self,
         connection: ConnectionId,

@@ -179,8 +179,11 @@ impl Keyspace {
 
     /// The earliest deadline of any key or field: until then nothing expires.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
-        let firsts = |store: &Store| [store.deadlines.first(), store.field_deadlines.first()];
-        self.stores.iter().flat_map(firsts).flatten().min()
+        let earlier = |one: Option<UnixMillis>, other: Option<UnixMillis>| {
+            one.zip(other).map(|(a, b)| a.min(b)).or(one).or(other)
+        };
+        let first = |store: &Store| earlier(store.deadlines.first(), store.field_deadlines.first());
+        self.stores.iter().map(first).fold(None, earlier)
     }
 
     /// Whether some field of a hash expires.

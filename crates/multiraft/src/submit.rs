@@ -10,11 +10,14 @@ use crate::forward::Forwarder;
 use crate::groups::{MultiRaft, Replicas};
 use crate::replica::Replica;
 use crate::replica::read::shows_time;
+use crate::shared::Context;
 use base::database::Database;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
+use command::Spec;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
+use shard::errors::RequestError;
 use shard::op::{Invocation, Op, encode_op};
 
 mod one_phase;
@@ -38,6 +41,13 @@ impl LocalRead {
     #[inline]
     pub fn is_confirmed(&self) -> bool {
         self.round.is_none()
+    }
+
+    /// Takes the time of a read, and asks for the leadership to be confirmed. `None` if the read must wait.
+    #[inline(always)]
+    fn begin(replica: &mut Replica, cx: &mut Context, spec: &Spec) -> Option<Self> {
+        let time = replica.read_time(cx, || shows_time(spec))?;
+        Some(Self { group: replica.group, time, round: cx.confirm(replica.group, &mut replica.raft) })
     }
 }
 
@@ -158,9 +168,7 @@ impl MultiRaft {
             *yields = true;
             return None;
         }
-        let cx = &mut self.shared.context(io);
-        let time = replica.read_time(cx, || shows_time(invocation.spec))?;
-        Some(LocalRead { group, time, round: cx.confirm(replica.group, &mut replica.raft) })
+        LocalRead::begin(replica, &mut self.shared.context(io), invocation.spec)
     }
 
     /// Executes a read that `begin_local_read` has just permitted, and appends its reply to `out`.
@@ -179,19 +187,45 @@ impl MultiRaft {
         self.shared.observers.collect_events(env, &mut replica.machine);
     }
 
-    /// Counts a shard's keys for a DBSIZE that `begin_local_read` has just permitted. Returns `None` if the
-    /// shard would reject the command.
-    pub fn count_local_keys(&mut self, read: &LocalRead, invocation: &Invocation<'_>) -> Option<u64> {
-        let machine = &mut self.replicas.get_mut(read.group)?.machine;
-        if machine.checks_routing() && machine.routing_error(&Op::Command(invocation.clone())).is_some() {
+    /// The fast path for DBSIZE: counts a shard's keys, if the local replica leads and nothing blocks the
+    /// read.
+    #[inline]
+    pub fn count_local_keys(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        invocation: &Invocation<'_>,
+    ) -> Option<(LocalRead, u64)> {
+        let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
+        if replica.locks().blocks_read(invocation)
+            || replica.wait_queue.yields_to_waiter(invocation, &mut false)
+        {
             return None;
         }
-        Some(machine.keyspace_mut()?.database(invocation.database, read.time).len())
+        let (machine, slots) = (&replica.machine, &self.view.slots);
+        if machine.checks_routing() {
+            // A shard that has been split rejects every command without keys, because such a command doesn't
+            // say which slots it expects. The count is right if the shard has the slots that this node's view
+            // names.
+            let has_expected_slots = machine
+                .ownership()
+                .is_some_and(|own| slots.has_splits() && slots.ends_at(group, own.slots.last));
+            match machine.routing_error(&Op::Command(invocation.clone())) {
+                None => {}
+                Some(RequestError::Moved) if has_expected_slots => {
+                    base::mark!("split_shard_counts_in_one_step")
+                }
+                Some(_) => return None,
+            }
+        }
+        let read = LocalRead::begin(replica, &mut self.shared.context(io), invocation.spec)?;
+        Some((read, replica.machine.keyspace_mut()?.database(invocation.database, read.time).len()))
     }
 }
 
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the
 /// group's forwarding session.
+#[inline]
 pub(crate) fn local_leader<'a>(
     replicas: &'a mut Replicas,
     forwarders: &[Forwarder],

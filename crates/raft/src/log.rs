@@ -68,6 +68,10 @@ impl Log {
         if index < self.base || index > self.last {
             return None;
         }
+        // Every read asks for the term of the commit index, which is nearly always in the last run.
+        if let Some((_, term)) = self.runs.back().filter(|(first, _)| *first <= index) {
+            return Some(*term);
+        }
         let run = self.runs.partition_point(|(first, _)| *first <= index);
         self.runs.get(run.checked_sub(1)?).map(|(_, term)| *term)
     }

@@ -436,17 +436,21 @@ enum Header {
 
 /// Parses a canonical decimal number and CRLF at `at`. Partial input is validated too, so an endless header
 /// is rejected after 20 bytes.
-#[inline]
+#[inline(always)]
 fn read_header(input: &[u8], at: usize) -> Header {
-    let rest = &input[at..];
     // Nearly every header is one or two digits.
-    match *rest {
-        [a @ b'0'..=b'9', b'\r', b'\n', ..] => return Header::Value(i64::from(a - b'0'), at + 3),
+    match input[at..] {
+        [a @ b'0'..=b'9', b'\r', b'\n', ..] => Header::Value(i64::from(a - b'0'), at + 3),
         [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            return Header::Value(i64::from(a - b'0') * 10 + i64::from(b - b'0'), at + 4);
+            Header::Value(i64::from(a - b'0') * 10 + i64::from(b - b'0'), at + 4)
         }
-        _ => {}
+        _ => read_any_header(input, at),
     }
+}
+
+/// The general case of `read_header`.
+fn read_any_header(input: &[u8], at: usize) -> Header {
+    let rest = &input[at..];
     let sign = usize::from(rest.first() == Some(&b'-'));
     let digits = rest[sign..].iter().take(INTEGER_CHARS_MAX).take_while(|byte| byte.is_ascii_digit()).count();
     let end = sign + digits;
@@ -491,7 +495,7 @@ pub fn peek_keys(input: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
 }
 
 /// Parses a header of type `kind`. Returns its number and the offset after it.
-#[inline]
+#[inline(always)]
 fn peek_header(input: &[u8], kind: u8) -> Option<(usize, usize)> {
     if *input.first()? != kind {
         return None;

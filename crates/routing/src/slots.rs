@@ -10,6 +10,9 @@ use core::fmt;
 
 const SLOTS: usize = Slot::COUNT as usize;
 
+/// The number of consecutive slots that form a block.
+const BLOCK_SLOTS: usize = 64;
+
 /// The group that owns each slot.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotMap {
@@ -17,6 +20,9 @@ pub struct SlotMap {
     /// The group of each slot. Ids are at most [`SlotMap::GROUP_MAX`], so 16 bits suffice.
     /// Shared, because every optimistic transaction has a copy of the map.
     groups: Arc<[u16; SLOTS]>,
+    /// The group of each block of slots, or `UNASSIGNED` if the block has several groups. Unlike `groups`,
+    /// this table is small enough to stay in the CPU cache.
+    blocks: Arc<[u16; SLOTS / BLOCK_SLOTS]>,
     /// The contents of `groups` as ranges with one owner each. Finding them would take a pass over all slots.
     ranges: Arc<[(SlotRange, GroupId)]>,
 }
@@ -136,13 +142,23 @@ impl SlotMap {
     #[inline]
     pub fn group_of(&self, slot: Slot) -> GroupId {
         // The mask is a no-op for a valid slot, but eliminates the bounds check.
-        GroupId(u32::from(self.groups[usize::from(slot.number()) & (SLOTS - 1)]))
+        let index = usize::from(slot.number()) & (SLOTS - 1);
+        GroupId(u32::from(match self.blocks[index / BLOCK_SLOTS] {
+            UNASSIGNED => self.groups[index],
+            owner => owner,
+        }))
     }
 
     /// The group that owns the slot of `key`.
     #[inline]
     pub fn group_of_key(&self, key: &[u8]) -> GroupId {
-        self.group_of(slot_of(key))
+        if let [(_, only)] = self.ranges[..] { only } else { self.group_of(slot_of(key)) }
+    }
+
+    /// Whether one of the ranges that `group` owns ends at `last`.
+    pub fn ends_at(&self, group: GroupId, last: Slot) -> bool {
+        self.group_of(last) == group
+            && Slot::new(last.number() + 1).is_none_or(|next| self.group_of(next) != group)
     }
 
     /// The maximal contiguous ranges with a single owner, in slot order.
@@ -167,7 +183,11 @@ impl SlotMap {
             let range = SlotRange { first: Slot::of_hash(first), last: Slot::of_hash(*next - 1) };
             Some((range, GroupId(u32::from(run[0]))))
         });
-        Self { epoch, ranges: ranges.collect(), groups: groups.into() }
+        let blocks = core::array::from_fn(|block| {
+            let owners = &groups[block * BLOCK_SLOTS..][..BLOCK_SLOTS];
+            if owners.iter().all(|owner| *owner == owners[0]) { owners[0] } else { UNASSIGNED }
+        });
+        Self { epoch, ranges: ranges.collect(), blocks: Arc::new(blocks), groups: groups.into() }
     }
 }
 
@@ -325,6 +345,20 @@ mod tests {
             let (least, most) = (counts.clone().min().unwrap(), counts.clone().max().unwrap());
             assert!(most - least <= 1, "{shards} shards with {least} to {most} slots");
             assert_eq!(counts.map(u32::from).sum::<u32>(), 16_384);
+        }
+    }
+
+    #[test]
+    fn every_slot_maps_to_the_group_of_its_range() {
+        for shards in [1, 3, 16, 1000] {
+            let map = SlotMap::even(1, shards).with_split(Slot::of_hash(5), GroupId(shards + 1));
+            for (range, group) in map.ranges() {
+                assert!(range.slots().all(|slot| map.group_of(slot) == group), "{range}");
+                assert!(
+                    range.slots().all(|slot| map.ends_at(group, slot) == (slot == range.last)),
+                    "{range}"
+                );
+            }
         }
     }
 

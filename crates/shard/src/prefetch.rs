@@ -3,7 +3,8 @@
 //! The upcoming commands of a pipeline or log entry are known before they execute. Their keys are looked up
 //! in stages, all keys one stage at a time, so that the cache misses overlap.
 //!
-//! Reads are prefetched when they arrive; writes on every replica when their entry is applied.
+//! Reads are prefetched when they arrive. Writes, and the reads that wait for them, are prefetched when their
+//! entry is applied.
 
 use crate::op::{HAS_EPOCH, Invocation, Transaction, slice};
 use base::DatabaseId;
@@ -71,6 +72,15 @@ pub(crate) fn prefetch_entry(keyspace: &Keyspace, available: Option<&Store>, res
     count.max(1)
 }
 
+/// Prefetches the keys of the first [`PREFETCH_BATCH_MAX`] of these encoded reads.
+pub fn prefetch_queries<'a>(keyspace: &Keyspace, mut queries: impl Iterator<Item = &'a [u8]>) {
+    let prefetches = std::array::from_fn(|_| {
+        let Peek { database, key, .. } = peek_command(&mut queries.next()?)?;
+        keyspace.prefetch(database, key)
+    });
+    prefetch_batch(&prefetches, false);
+}
+
 /// Prefetches for a command with many keys, such as MGET or MSET.
 #[inline]
 pub(crate) fn prefetch_command(keyspace: &Keyspace, invocation: &Invocation<'_>) {
@@ -132,31 +142,37 @@ fn peek_batch(mut rest: &[u8]) -> impl Iterator<Item = Peek<'_>> {
                 varint(&mut rest).ok()?;
             }
         }
-        if byte(&mut rest).ok()? != 1 {
-            return None;
-        }
-        let flags = byte(&mut rest).ok()?;
-        let has_target = flags & 2 != 0;
-        if flags & HAS_EPOCH != 0 {
-            varint(&mut rest).ok()?;
-        }
-        varint(&mut rest).ok()?;
-        let database = DatabaseId(varint(&mut rest).ok()?);
-        if has_target {
-            varint(&mut rest).ok()?;
-        }
-        let mut peek = Peek { database, ..Peek::default() };
-        for position in 0..varint(&mut rest).ok()? {
-            let text = slice(&mut rest).ok()?;
-            match position {
-                0 => {}
-                1 => peek.key = text,
-                2 => (peek.first, peek.last) = (text, text),
-                _ => peek.last = text,
-            }
-        }
-        Some(peek)
+        peek_command(&mut rest)
     })
+}
+
+/// Peeks at the operation at the front of `rest`, if it is a command, and advances past the command.
+#[inline]
+fn peek_command<'a>(rest: &mut &'a [u8]) -> Option<Peek<'a>> {
+    if byte(rest).ok()? != 1 {
+        return None;
+    }
+    let flags = byte(rest).ok()?;
+    let has_target = flags & 2 != 0;
+    if flags & HAS_EPOCH != 0 {
+        varint(rest).ok()?;
+    }
+    varint(rest).ok()?;
+    let database = DatabaseId(varint(rest).ok()?);
+    if has_target {
+        varint(rest).ok()?;
+    }
+    let mut peek = Peek { database, ..Peek::default() };
+    for position in 0..varint(rest).ok()? {
+        let text = slice(rest).ok()?;
+        match position {
+            0 => {}
+            1 => peek.key = text,
+            2 => (peek.first, peek.last) = (text, text),
+            _ => peek.last = text,
+        }
+    }
+    Some(peek)
 }
 
 #[cfg(test)]

@@ -379,8 +379,10 @@ impl WallClock {
     }
 
     /// The wall clock at `now`.
+    #[inline]
     pub fn read(&self, now: Time) -> UnixMillis {
-        self.wall.plus(now.since(self.at).as_millis() as u64)
+        // Every command reads the clock several times, and a `Duration` would cost two more divisions.
+        self.wall.plus(now.as_nanos().saturating_sub(self.at.as_nanos()) / 1_000_000)
     }
 
     /// The sub-millisecond part of the wall time, in microseconds.

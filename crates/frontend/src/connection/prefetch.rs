@@ -1,7 +1,7 @@
 //! Prefetches the keys of reads into the CPU cache: those of a pipeline, of a command with many keys, and of
 //! the commands that several clients have sent in one round. Affects speed only.
 
-use super::Connections;
+use super::{Batch, Connections};
 use base::DatabaseId;
 use env::api::ClientId;
 use env::request::ConnectionId;
@@ -34,7 +34,10 @@ impl Connections {
 
     fn prefetch_reads(&self, raft: &MultiRaft, connection: ConnectionId, data: &[u8]) -> usize {
         let Some(client) = self.at(connection) else { return data.len() };
-        if client.writes_in_a_row >= WRITES_IN_A_ROW_MIN {
+        // A read that follows a pending write is prefetched when the write is applied.
+        if client.writes_in_a_row >= WRITES_IN_A_ROW_MIN
+            || matches!(client.batch(), Some(Batch::Log(_))) && client.pending() > 0
+        {
             return data.len().min(RECHECK_BYTES);
         }
         let index = client.database();

@@ -99,13 +99,23 @@ enum Stage {
 
 #[derive(Debug)]
 struct Scanning {
-    keys: Vec<Vec<u8>>,
+    keys: Vec<Bytes>,
     wanted: usize,
     slots: RangeInclusive<Slot>,
     /// The shards to visit; `None` for all.
     shards: Option<Vec<GroupId>>,
     /// Whether the reply's cursor has the format of CLUSTERSCAN.
     is_cluster_scan: bool,
+}
+
+impl Scanning {
+    /// Adds those of a page's keys that are in the wanted slots.
+    fn add_keys(&mut self, mut keys: Vec<Bytes>) {
+        if (self.slots.start().number(), self.slots.end().number()) != (0, Slot::COUNT - 1) {
+            keys.retain(|key| self.slots.contains(&base::slot_of(key)));
+        }
+        self.keys.append(&mut keys);
+    }
 }
 
 /// A handle that runs the scatter-gather commands.
@@ -213,7 +223,7 @@ impl Scatterer<'_> {
         let (first, wanted) =
             (ScanPosition { slot: *slots.start(), hash: 0 }, scan.count.min(scatter::SCAN_COUNT_MAX));
         let Some(from) = next_in(self.raft, shards.as_deref(), Some(scan.cursor.position())) else {
-            return self.reply(connection).with(|reply| scatter::reply_page(reply, None, &[]));
+            return self.reply(connection).with(|reply| scatter::reply_page(reply, None, &[] as &[Bytes]));
         };
         let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, shards, is_cluster_scan });
         let spec = command::lookup(b"scan").expect("SCAN is in the table");
@@ -504,8 +514,7 @@ impl Scatterer<'_> {
         match &mut scatter.stage {
             Stage::Scanning(scanning) => {
                 let Some((_, page)) = parts.pop() else { return };
-                let in_range = page.keys.iter().filter(|key| scanning.slots.contains(&base::slot_of(key)));
-                scanning.keys.extend(in_range.map(|key| key.to_vec()));
+                scanning.add_keys(page.keys);
                 // At the end of this shard, the scan continues at the next slot of another shard.
                 let after = self.raft.view().first_slot_after(last);
                 let (next, is_shard_done) = (page.next.or(after), page.next.is_none() || page.next == after);

@@ -34,20 +34,10 @@ impl Route<'_> {
     }
 }
 
-/// Routes a command by its keys. Also returns the key's slot, if the command has exactly one key.
+/// The slot of a command's key, if the command has exactly one key and its database is divided by slot.
 #[inline]
-pub(super) fn route_with_slot<'a>(
-    raft: &MultiRaft,
-    index: DatabaseIndex,
-    spec: &Spec,
-    args: &[&'a [u8]],
-) -> (Route<'a>, Option<Slot>) {
-    if let Some(own) = raft.local_group_at(index) {
-        return (Route::One(own), None);
-    }
-    let Some(key) = spec.only_key(args) else { return (route_command(raft, index, spec, args), None) };
-    let slot = base::slot::slot_of(key);
-    (Route::One(raft.view().slots.group_of(slot)), Some(slot))
+pub(super) fn only_slot(raft: &MultiRaft, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> Option<Slot> {
+    spec.only_key(args).filter(|_| raft.local_group_at(index).is_none()).map(base::slot::slot_of)
 }
 
 /// Routes a command by its keys.

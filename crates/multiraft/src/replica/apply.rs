@@ -4,7 +4,7 @@ use super::Replica;
 use super::long_operations::start_digests;
 use super::pause::Pause;
 use super::proposals::{Batch, PlacedRead};
-use super::read::execute_read;
+use super::read::{PlacedReads, execute_read};
 use super::wakeup::Executed;
 use crate::key_changes::record_changes;
 use crate::shared::{Context, Shared};
@@ -126,7 +126,7 @@ impl Replica {
         reads: Vec<PlacedRead>,
     ) {
         let group = self.group;
-        let mut reads = reads.into_iter().peekable();
+        let mut reads = PlacedReads::new(reads);
         let has_waiters = !self.wait_queue.is_empty();
         let txns = &mut self.txns;
         let mut results = Vec::new();
@@ -160,7 +160,7 @@ impl Replica {
                     }
                 }
             }
-            while let Some((_, read)) = reads.next_if(|(after, _)| *after == pos + 1) {
+            while let Some(read) = reads.next_after(pos + 1, machine) {
                 if read.deferrals_left > 0 {
                     let deferred = (read.waiter, read.query, read.deferrals_left - 1);
                     cx.shared.deferred_reads.push((group, deferred));

@@ -129,6 +129,7 @@ impl ShardClock {
 
     /// The time for operations executed now. A skewed clock doesn't advance a shard's time: that would
     /// permanently hide keys that haven't expired.
+    #[inline]
     pub(super) fn time(&self, env: &Env) -> UnixMillis {
         if env.clock_skewed() && !self.is_local { self.last_time } else { self.wall(env).max(self.last_time) }
     }

@@ -7,6 +7,7 @@ use super::entry_bounds::queries_revision;
 use super::grants::is_confirmed_by;
 use super::large_reads::lacks_memory;
 use super::long_operations::{answer_search, asks_pinned_fork, start_long_read};
+use super::proposals::PlacedRead;
 use super::wakeup::{ATTEMPT_REPLY, probe_reply};
 use crate::shared::{Context, DeferredRead};
 use crate::values::reads::{Reader, start_if_cold};
@@ -16,15 +17,20 @@ use command::{Scope, Spec, id};
 use env::api::LongWork;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::trace::record::Kind;
+use keyspace::prefetch::PREFETCH_BATCH_MAX;
 use raft::Round;
 use shard::StateMachine;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
+use shard::prefetch::{PREFETCH_MIN, prefetch_queries};
 use shard::workspace::read_set::too_large;
 
 /// A read waits at most this many entries for an element that is moved from one blocked client to the next.
 /// After that, the read may see the element in transit.
 const DEFERRALS_MAX: u8 = 4;
+
+/// The initial capacity of a reply, which spares a short value any reallocation.
+const REPLY_BYTES: usize = 96;
 
 /// A pending read.
 #[derive(Clone, Debug)]
@@ -45,6 +51,35 @@ impl Read {
             Waiter::Forwarded { session, .. } => Some(session.node),
             _ => None,
         }
+    }
+}
+
+/// The reads that have their places among the operations of an entry, while the entry is applied.
+pub(super) struct PlacedReads {
+    reads: std::vec::IntoIter<PlacedRead>,
+    /// The number of next reads whose keys have been prefetched.
+    prefetched: usize,
+}
+
+impl PlacedReads {
+    pub(super) fn new(reads: Vec<PlacedRead>) -> Self {
+        Self { reads: reads.into_iter(), prefetched: 0 }
+    }
+
+    /// Takes the next read, if its place is after the entry's first `operations`.
+    #[inline]
+    pub(super) fn next_after(&mut self, operations: usize, machine: &StateMachine) -> Option<Read> {
+        let reads = self.reads.as_slice();
+        reads.first().filter(|(after, _)| *after == operations)?;
+        if self.prefetched == 0
+            && reads.len() >= PREFETCH_MIN
+            && let Some(keyspace) = machine.keyspace()
+        {
+            prefetch_queries(keyspace, reads.iter().map(|(_, read)| &read.query[..]));
+            self.prefetched = PREFETCH_BATCH_MAX;
+        }
+        self.prefetched = self.prefetched.saturating_sub(1);
+        self.reads.next().map(|(_, read)| read)
     }
 }
 
@@ -324,7 +359,7 @@ fn run_query(
             return None;
         }
         Some(op @ (Op::Command(_) | Op::Transaction(_))) => {
-            let (mut reply, input) = (Vec::new(), cx.shared.read_input(cx.env, time));
+            let (mut reply, input) = (Vec::with_capacity(REPLY_BYTES), cx.shared.read_input(cx.env, time));
             let bytes_max = cx.env.config().inline_work_bytes_max;
             if let Some(fork) = machine.fork_read(&op, &read.query, input, bytes_max) {
                 start_long_read(cx, group, read.waiter, LongWork::Read(read.waiter, fork));

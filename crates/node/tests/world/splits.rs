@@ -43,6 +43,27 @@ fn assert_whole(world: &mut World, node: u32) {
 }
 
 #[test]
+fn dbsize_is_right_at_each_step_of_a_split_and_needs_no_scatter_afterwards() {
+    let (mut world, client) = cluster(1);
+    let counter = world.connect(1);
+    world.send(client, &request(&["SIHAI", "SPLIT", "1"]));
+    let mut sent = 0;
+    while world.status(1).shards == 1 {
+        world.send(counter, &request(&["DBSIZE"]));
+        sent += 1;
+        assert!(sent < 5000, "the split doesn't finish");
+        if !world.round() || sent % 10 == 0 {
+            world.run_for(Duration::from_millis(5));
+        }
+    }
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.take(counter), ":200\r\n".repeat(sent));
+    let _split_shard = base::marks::expect("split_shard_counts_in_one_step");
+    let _one_step = base::marks::expect("keys_counted_in_one_step");
+    assert_eq!(world.call(counter, "DBSIZE"), ":200\r\n");
+}
+
+#[test]
 fn one_shard_becomes_four_and_survives_a_restart() {
     for nodes in [1, 3] {
         let (mut world, client) = cluster(nodes);

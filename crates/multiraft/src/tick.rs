@@ -19,6 +19,8 @@ pub(crate) struct Ticks {
     last_at: Option<Time>,
     /// Whether a stall came before the last tick.
     has_stalled: bool,
+    /// Whether the last tick has left deleted values to be freed.
+    is_freeing: bool,
     /// Until when the disk counts as busy. This outlasts the large write that set it, because new segments
     /// and snapshots follow such a write.
     disk_busy_until: Time,
@@ -62,11 +64,6 @@ impl MultiRaft {
         self.tick_accesses(io.env);
         self.cancel_blocking_snapshot(io);
         io.env.retry_disk();
-    }
-
-    /// Whether the last tick was late because this node had stalled.
-    pub fn has_just_stalled(&self) -> bool {
-        self.ticks.has_stalled
     }
 
     /// Finds the shards whose time is far ahead of the clocks, and steps their time back.

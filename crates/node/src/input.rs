@@ -1,7 +1,6 @@
 //! Hands each input and each peer message to the layer that it concerns.
 
 use crate::Node;
-use crate::quiet::{is_routine_input, is_routine_message};
 use base::NodeId;
 use base::codec::{Decode, DecodeError, Decoder};
 use bytes::Bytes;
@@ -16,9 +15,6 @@ use storage::DiskCompletion;
 impl Node {
     /// Hands an input to the layer that it concerns.
     pub(crate) fn handle_input(&mut self, input: Input) {
-        if !is_routine_input(&input) {
-            self.record_activity();
-        }
         match input {
             Input::Connected { client, address, loopback, is_sentinel } => {
                 self.frontend().handle_client_connected(client, address, loopback, is_sentinel)
@@ -128,9 +124,6 @@ impl Node {
     /// Hands a peer's message to the layer that it concerns. A message that speaks for another node's session
     /// is dropped.
     fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
-        if !is_routine_message(&message) {
-            self.record_activity();
-        }
         self.env.counters_mut().forwarded_here += u64::from(is_client_request(&message));
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         match message {

@@ -237,6 +237,7 @@ impl Core for Node {
 
     fn step(&mut self, now: Time, input: Input, _out: &mut Outbox<Effect>) {
         self.set_now(now);
+        self.quiet.record_input(now, &input);
         self.handle_input(input);
         self.frontend().handle_coordinator_events();
     }
@@ -273,7 +274,7 @@ impl Core for Node {
             layers
                 .into_iter()
                 .flatten()
-                .fold(self.tick_deadline().min(self.raft.deadline(&self.env)), Time::min),
+                .fold(self.quiet.deadline(self.next_tick).min(self.raft.deadline(&self.env)), Time::min),
         )
     }
 

@@ -356,9 +356,7 @@ impl<C: NodeCore> Engine<C> {
             self.step_short_inputs();
             let now = clock::now();
             self.flush(now);
-            let deadline = self.core.borrow().deadline();
-            self.links.keepalive.record_sleep(deadline.unwrap_or(now));
-            let again = deadline.is_some_and(|deadline| deadline <= now);
+            let again = self.core.borrow().deadline().is_some_and(|deadline| deadline <= now);
             if again || self.flush_wanted.get() || self.has_thread_inputs(None) {
                 // Yield, so that the next round starts with the sockets.
                 tokio::task::yield_now().await;

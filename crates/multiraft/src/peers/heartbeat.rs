@@ -64,11 +64,6 @@ impl MultiRaft {
         }
     }
 
-    /// When the next node heartbeat is due.
-    pub fn next_heartbeat(&self) -> Time {
-        self.heartbeats.next_at
-    }
-
     /// Whether a tick is wanted before the next regular tick.
     pub fn wants_tick(&self) -> bool {
         self.heartbeats.wants_tick

@@ -81,6 +81,16 @@ impl MultiRaft {
         !self.ticks.agenda.awake_until.is_empty()
     }
 
+    /// Whether the groups have periodic work that must not slow down, or this node has just stalled. The
+    /// local group is judged by its work, because every flush wakes that group.
+    pub fn needs_regular_ticks(&self) -> bool {
+        let (ticks, local) = (&self.ticks, self.view.local_group);
+        ticks.has_stalled
+            || ticks.is_freeing
+            || ticks.agenda.awake_until.keys().any(|group| *group != local)
+            || self.replica(local).is_some_and(Replica::is_busy)
+    }
+
     /// Wakes all groups, after a change that concerns every group.
     pub(crate) fn wake_all(&mut self) {
         self.replicas.groups().for_each(|group| self.shared.wake(group));

@@ -39,7 +39,7 @@ impl MultiRaft {
 
 impl Ticks {
     pub(super) fn reclaim(&mut self, replicas: &mut Replicas, shared: &mut Shared, now: Time) {
-        replicas.free_deleted(shared, self.due(), STEPS_PER_TICK);
+        self.is_freeing = replicas.free_deleted(shared, self.due(), STEPS_PER_TICK) == 0;
         for group in self.due() {
             let Some(replica) = replicas.get_mut(group) else { continue };
             let (last, since) = entry(&mut self.idle_logs.last_indexes, group);
@@ -53,7 +53,13 @@ impl Ticks {
 }
 
 impl Replicas {
-    fn free_deleted(&mut self, shared: &mut Shared, groups: impl Iterator<Item = GroupId>, mut steps: usize) {
+    /// Frees deleted values in at most `steps` steps, and returns the number of steps that were left.
+    fn free_deleted(
+        &mut self,
+        shared: &mut Shared,
+        groups: impl Iterator<Item = GroupId>,
+        mut steps: usize,
+    ) -> usize {
         for group in groups {
             let keyspace = self.get_mut(group).and_then(|it| it.machine.keyspace_mut());
             let Some(keyspace) = keyspace else { continue };
@@ -62,6 +68,7 @@ impl Replicas {
                 shared.wake(group);
             }
         }
+        steps
     }
 }
 

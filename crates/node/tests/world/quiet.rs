@@ -1,7 +1,7 @@
-//! An idle node sleeps between its heartbeats, and no timeout or detection of a failure is later for that.
+//! An idle node without peers ticks less often, and no timeout of a client is later for that.
 
 use crate::common::{World, request};
-use base::{Duration, NodeId};
+use base::Duration;
 
 /// A cluster that has been idle for a while.
 fn idle(nodes: u64) -> World {
@@ -24,13 +24,9 @@ fn an_idle_node_without_peers_rarely_wakes_up() {
 }
 
 #[test]
-fn an_idle_cluster_sleeps_without_an_election_or_a_fault() {
-    let mut world = idle(3);
-    let terms = |world: &World| Vec::from_iter(world.status(1).groups.iter().map(|group| group.term));
-    let (before, _quiet) = (terms(&world), base::marks::expect("quiet_node_sleeps"));
-    world.run_for(Duration::from_secs(20));
-    assert_eq!(terms(&world), before);
-    assert!(world.status(1).nodes.iter().all(|node| node.faults.is_empty()));
+fn an_idle_node_with_peers_keeps_its_regular_ticks() {
+    let flushes = flushes_in(&mut idle(3), 2);
+    assert!(flushes >= 80, "{flushes} flushes");
 }
 
 #[test]
@@ -44,15 +40,4 @@ fn a_command_that_waits_on_an_idle_node_ends_within_a_tick_of_its_time() {
         world.run_for(Duration::from_millis(3026));
         assert_eq!(world.take(client), reply, "{command:?}");
     }
-}
-
-#[test]
-fn an_idle_cluster_replaces_a_leader_that_falls_silent() {
-    let mut world = idle(3);
-    let (group, leader) = world.shard_of("key");
-    let NodeId(leader) = leader.expect("a leader");
-    world.member(leader).paused = true;
-    world.run_for(Duration::from_secs(1));
-    let successor = world.status(leader % 3 + 1).groups[group.0 as usize].leader;
-    assert!(successor.is_some_and(|node| node != NodeId(leader)), "{successor:?}");
 }

@@ -464,9 +464,6 @@ fn a_stalled_engine_is_kept_alive_but_a_hung_one_is_not() {
         let is_due =
             [25, 1_000, 10_000].map(|ms| keepalive.send_if_stalled(flushed + Duration::from_millis(ms)));
         assert_eq!(is_due, [false, true, false]);
-        keepalive.record_sleep(flushed + Duration::from_millis(200));
-        let is_due = [200, 250].map(|ms| keepalive.send_if_stalled(flushed + Duration::from_millis(ms)));
-        assert_eq!(is_due, [false, true], "a planned sleep is no stall");
         two.wait_input("frame 1 0").await;
     });
 }

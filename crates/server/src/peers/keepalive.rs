@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::Thread;
 
-/// The interval between keepalives. A busy engine flushes twice as often.
+/// The interval between keepalives. An engine with peers flushes twice as often, unless it is stalled.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(50);
 /// An engine that hasn't flushed for this long counts as hung.
 const STALL_MAX: Duration = Duration::from_secs(10);
@@ -21,8 +21,7 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 /// The state that an engine shares with its keepalive thread.
 #[derive(Default)]
 pub(crate) struct Keepalive {
-    /// The time from which a stall is measured.
-    alive_at_ns: AtomicU64,
+    flushed_at_ns: AtomicU64,
     outputs: Mutex<Vec<Weak<Output>>>,
     /// The keepalive thread, which is parked while there are no outputs.
     thread: OnceLock<Thread>,
@@ -46,12 +45,7 @@ impl Keepalive {
 
     /// Records that the engine has flushed, and so isn't stalled.
     pub(crate) fn record_flush(&self, now: Time) {
-        self.alive_at_ns.store(now.as_nanos(), Ordering::Relaxed);
-    }
-
-    /// Records that the engine may sleep until `deadline`, which isn't a stall.
-    pub(crate) fn record_sleep(&self, deadline: Time) {
-        self.alive_at_ns.fetch_max((deadline - KEEPALIVE_INTERVAL / 2).as_nanos(), Ordering::Relaxed);
+        self.flushed_at_ns.store(now.as_nanos(), Ordering::Relaxed);
     }
 
     /// Sets the links on which keepalives are sent.
@@ -62,7 +56,7 @@ impl Keepalive {
 
     /// Sends a keepalive on every link if the engine is stalled. Returns whether keepalives were due.
     pub(crate) fn send_if_stalled(&self, now: Time) -> bool {
-        let stall = now.since(Time::from_nanos(self.alive_at_ns.load(Ordering::Relaxed)));
+        let stall = now.since(Time::from_nanos(self.flushed_at_ns.load(Ordering::Relaxed)));
         let is_due = (KEEPALIVE_INTERVAL..STALL_MAX).contains(&stall);
         if is_due {
             self.outputs().iter().filter_map(Weak::upgrade).for_each(|output| send_keepalive(&output));

@@ -19,9 +19,6 @@ use resp::Writer;
 use shard::op::Invocation;
 use smallvec::SmallVec;
 
-/// The initial capacity for the shards' replies, which spares a read of a few short values any reallocation.
-const OUTPUT_BYTES: usize = 512;
-
 impl ShardReader<'_> {
     /// Executes a read at once if every shard can serve its part now. Returns whether it did. The connection
     /// must have no pending command, except for held replies.
@@ -34,7 +31,7 @@ impl ShardReader<'_> {
         if !self.leads_all(connection, split.groups()) {
             return false;
         }
-        let mut parts = SmallVec::<_, 4>::new();
+        let mut parts = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
         let mut reads = SmallVec::<_, 16>::new();
         for (group, part) in split.parts(invocation) {
             let io = &mut Io::new(self.env, self.connections);
@@ -45,10 +42,10 @@ impl ShardReader<'_> {
         base::mark!("cross_shard_read_in_one_step");
         self.env.counters_mut().transactions.reads += 1;
         prefetch_keys(self.raft, invocation.database, &invocation.args[1..]);
-        let (mut output, mut ranges) = (Vec::with_capacity(OUTPUT_BYTES), SmallVec::<_, 16>::new());
-        for (&(group, ref part), read) in parts.iter().zip(&reads) {
+        let (mut output, mut ranges) = (Vec::new(), SmallVec::<_, 16>::new());
+        for ((group, part), read) in parts.into_iter().zip(&reads) {
             let start = output.len();
-            self.raft.run_local_read(self.env, read, part, &mut output);
+            self.raft.run_local_read(self.env, read, &part, &mut output);
             ranges.push((group, start..output.len()));
             self.trace_read(connection, group, Kind::Read, 0);
             // Each shard meters only its own part of the reply, so the total is checked here.

@@ -76,16 +76,15 @@ impl ShardReader<'_> {
         let (mut reads, mut total) = (SmallVec::<_, 16>::new(), 0);
         for &group in groups {
             let io = &mut Io::new(self.env, self.connections);
-            let Some(read) = self.raft.begin_local_read(io, group, invocation, &mut false) else {
-                return false;
-            };
-            let Some(count) = self.raft.count_local_keys(&read, invocation) else { return false };
+            let Some((read, count)) = self.raft.count_local_keys(io, group, invocation) else { return false };
             total += count;
             reads.push(read);
         }
         base::mark!("keys_counted_in_one_step");
         self.env.counters_mut().transactions.reads += u64::from(groups.len() > 1);
-        groups.iter().for_each(|group| self.trace_read(connection, *group, Kind::Read, 0));
+        if self.env.tracer().is_on() {
+            groups.iter().for_each(|group| self.trace_read(connection, *group, Kind::Read, 0));
+        }
         self.reply_to_local_read(connection, &invocation.args, &reads, |_, _, out| {
             Writer::new(out, invocation.protocol).count(total)
         });

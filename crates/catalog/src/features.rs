@@ -73,4 +73,6 @@ features! {
     Grants = 27,
     /// Snapshots hold a large JSON document in parts.
     DocumentParts = 27,
+    /// The blocking pops of a pipeline share one log operation, which ends at a pop that finds nothing.
+    RunsOfPops = 27,
 }

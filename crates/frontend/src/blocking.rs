@@ -7,7 +7,8 @@
 //!
 //! If other clients of this node wait for the same key, a new pop most likely has to queue behind them. If
 //! this node's replica has none of the keys, the pop most likely finds nothing. In both cases the pop begins
-//! with a *probe*: a query that asks the leader whether the pop must wait, and needs no log entry.
+//! with a *probe*: a query that asks the leader whether the pop must wait, and needs no log entry. Otherwise
+//! the pops that follow a pop in its pipeline share its first attempt (`run`).
 //!
 //! A client can't read back an element that an attempt has popped. So an attempt in flight is awaited until
 //! its outcome is known, even past the command's timeout, and an attempt that wasn't executed because of
@@ -22,7 +23,7 @@ use crate::swap::Swaps;
 use crate::tracking::{Invalidator, TrackingTable};
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, OrdMap, OrdSet, Time, UnixMillis};
 use bytes::Bytes;
-use command::{Spec, id};
+use command::Spec;
 use coordinator::Coordinator;
 use coordinator::optimistic::{OccOwner, Plan};
 use env::api::ClientId;
@@ -32,8 +33,9 @@ use env::trace::record::Kind;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use registration::GroupWaits;
-use requeue::Requeue;
+use requeue::{Requeue, needs_requeue};
 use resp::Protocol;
+use run::{OpenRun, Run};
 use shard::errors::RequestError;
 use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{Invocation, Op, args_of};
@@ -44,6 +46,7 @@ use waiting::Waiting;
 
 mod registration;
 mod requeue;
+mod run;
 #[cfg(test)]
 mod tests;
 mod tick;
@@ -64,6 +67,7 @@ pub(crate) struct BlockedClients {
     periodic: OrdMap<u64, (Time, Duration)>,
     waiting: Waiting,
     groups: OrdMap<GroupId, GroupWaits>,
+    open_run: Option<OpenRun>,
     next: u64,
 }
 
@@ -109,6 +113,8 @@ struct BlockedCommand {
     /// The reply that ends the command once the attempt in flight is over. Empty if the client has
     /// disconnected.
     final_reply: Option<Bytes>,
+    /// The pops that were dispatched behind the command.
+    run: Run,
 }
 
 impl BlockedCommand {
@@ -119,12 +125,6 @@ impl BlockedCommand {
             || clients.of(self.ticket).is_none_or(|client| {
                 client.closing() || client.has_given_up() || (self.waited && client.is_input_closed())
             })
-    }
-
-    /// True if popped elements exist only in the reply. BLMOVE keeps them in a list, and XREADGROUP keeps
-    /// them as pending entries.
-    fn pops(&self) -> bool {
-        matches!(self.spec.id, id::BLPOP | id::BRPOP | id::BLMPOP | id::BZPOPMIN | id::BZPOPMAX | id::BZMPOP)
     }
 
     /// The nil reply for a timeout.
@@ -239,9 +239,11 @@ impl Blocking<'_> {
         let Some(timeout_ms) = command::blocking::timeout_ms(invocation.spec, &invocation.args) else {
             return false;
         };
+        if self.blocked.has_open_run() {
+            self.extend_run(connection, invocation);
+            return true;
+        }
         let now = self.env.now();
-        // A probe isn't ordered behind the client's pending writes, so it could miss the client's own push.
-        let is_first = self.connections.at(connection).is_some_and(|client| client.pending() == 0);
         let ticket = self.connections.ticket(connection, groups.first().copied().filter(|_| !cross_shard));
         let Some(client) = self.connections.get(connection) else { return true };
         // A blocked client's later commands wait.
@@ -275,21 +277,34 @@ impl Blocking<'_> {
             waited: false,
             has_yielded: false,
             final_reply,
+            run: Run::default(),
         };
         self.env.alias_trace(TraceKey::Client(ticket.client()), TraceKey::Blocked(id));
         self.blocked.by_client.insert(ticket.client(), id);
         self.blocked.commands.insert(id, command);
         let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
         self.blocked.periodic.extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
-        if let (false, [group]) = (cross_shard, groups)
-            && (self.blocked.is_likely_to_queue(invocation)
-                || is_first && self.raft.waits().expects_nothing(*group, invocation))
-        {
-            self.probe(id);
-        } else {
-            self.attempt(id, false);
+        match (cross_shard, groups) {
+            (false, [group]) => self.begin_on_shard(id, *group, invocation),
+            _ => self.attempt(id, false),
         }
         true
+    }
+
+    /// Begins a single-shard command with a probe, a run or an attempt. A probe isn't ordered behind writes
+    /// in flight, but it can't miss its own client's push: under every pipeline order, a blocking command
+    /// waits until its connection's earlier commands are answered.
+    fn begin_on_shard(&mut self, id: u64, group: GroupId, invocation: &Invocation<'_>) {
+        if self.blocked.is_likely_to_queue(invocation) {
+            self.probe(id);
+        } else if self.raft.waits().expects_nothing(group, invocation) {
+            if base::bug!(self.env.config().bugs.waits.probe_trusts_own_replica) {
+                return self.handle_attempt_result(id, Ok(Bytes::from_static(NIL_REPLY)));
+            }
+            self.probe(id);
+        } else if !self.open_run(id, group, invocation) {
+            self.attempt(id, false);
+        }
     }
 
     /// Asks the leader whether a single-shard pop must wait.
@@ -374,7 +389,7 @@ impl Blocking<'_> {
             return;
         }
         let Some(group) = command.groups.first().copied() else { return };
-        let (args, pops) = (args_of(&owned), command.pops());
+        let (args, pops) = (args_of(&owned), needs_requeue(spec));
         let invocation = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
         let waiter = Waiter::Blocked { id, client, since, writes: spec.is_write() };
         if !spec.is_write() {
@@ -407,6 +422,9 @@ impl Blocking<'_> {
     pub fn handle_attempt_result(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
         let now = self.env.now();
         let Some(command) = self.blocked.commands.get_mut(&id) else { return };
+        if command.run.is_attempted() {
+            return self.handle_run_result(id, reply);
+        }
         if std::mem::take(&mut command.probing) && !reply.as_ref().is_ok_and(|reply| is_nil(reply)) {
             let is_gone = command.client_is_gone(self.connections);
             let woken = command.wakeup_pending && command.registered;
@@ -539,9 +557,14 @@ impl Blocking<'_> {
             self.blocked.waiting.remove(id, command);
         }
         self.blocked.by_client.remove(&ticket.client());
-        self.connections.reply(ticket, reply);
-        if reply.is_empty() && self.connections.of(ticket).is_some() {
+        let is_last = reply.is_empty() || self.connections.of(ticket).is_none_or(|client| client.closing());
+        if is_last {
             // The client may still be reading, and would mistake the next reply for this command's.
+            self.connections.drop_commands_behind(ticket);
+        }
+        self.connections.reply(ticket, reply);
+        self.release_followers(id, reply, is_last);
+        if reply.is_empty() && self.connections.of(ticket).is_some() {
             self.invalidator().close_after_reply(ticket.connection());
         }
     }

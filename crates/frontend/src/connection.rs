@@ -21,6 +21,7 @@ use shard::errors::RequestError;
 use shard::state_machine::WallClock;
 use smallvec::SmallVec;
 use std::sync::Arc;
+use withheld::Withheld;
 
 mod admission;
 mod capped_memory;
@@ -45,9 +46,11 @@ pub(crate) mod reply;
 mod reroute;
 mod retained;
 mod shared_output;
+mod withheld;
 
 pub(crate) use admission::Admitter;
 pub(crate) use client::{Batch, Client, ClientOption, GrantMin, ReplyMode, ReplyState};
+pub(crate) use withheld::Acknowledgement;
 
 /// `Connections::spare`, the scratch buffer for queued replies, is freed once it grows beyond this size.
 const SPARE_BYTES_MAX: usize = 1 << 20;
@@ -64,6 +67,8 @@ enum QueuedReply {
         group: Option<GroupId>,
         /// The reply is to be discarded (CLIENT REPLY).
         muted: bool,
+        /// Replies to send right before the reply.
+        withheld: Withheld,
         /// Pushes to send after the reply, such as invalidations of the command's keys.
         pushes: Vec<u8>,
         /// Pushes must not overtake this reply, typically because the client will cache it (CLIENT TRACKING).
@@ -247,11 +252,12 @@ impl Connections {
         }
         let muted = client.reply_mode != ReplyMode::On;
         (client.reply_state, client.grant_min) = (ReplyState::Pending, None);
-        let spec = client.current;
+        let (spec, withheld) = (client.current, client.take_withheld());
         client.queue.push_back(QueuedReply::Pending {
             spec,
             group,
             muted,
+            withheld,
             pushes: Vec::new(),
             tracked: false,
             continues: false,
@@ -270,6 +276,7 @@ impl Connections {
     #[inline]
     pub(crate) fn reply_now(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
+        client.release_withheld();
         if client.queue.is_empty() {
             let before = client.output.len();
             write(&mut client.output);
@@ -356,7 +363,9 @@ impl Connections {
             client.disconnect_at(at);
         }
         let Some(entry) = client.queue.get_mut(at) else { return };
-        let QueuedReply::Pending { spec, group, muted, pushes, tracked, continues } = entry else { return };
+        let QueuedReply::Pending { spec, group, muted, withheld, pushes, tracked, continues } = entry else {
+            return;
+        };
         let (spec, group, tracked, continues, pushes) =
             (*spec, *group, *tracked, *continues, std::mem::take(pushes));
         let (clock, now) = (&self.clock, self.now);
@@ -365,7 +374,7 @@ impl Connections {
         let took = if waited { base::Duration::ZERO } else { now.since(ticket.since()) };
         self.stats.record_call(spec, took, failed, || clock.read(now));
         count_error(&mut self.errors, reply);
-        let is_muted = *muted;
+        let (is_muted, joined) = (*muted, withheld.followed_by(reply));
         if self.traffic.observes_reply(reply.len()) {
             self.traffic.record_late_reply(
                 client,
@@ -374,7 +383,7 @@ impl Connections {
                 clock.read(now),
             );
         }
-        let reply = if is_muted { b"" } else { reply };
+        let reply = if is_muted { &[][..] } else { joined.as_deref().unwrap_or(reply) };
         if at == 0 && !continues {
             client.queue.pop_front();
             client.first += 1;

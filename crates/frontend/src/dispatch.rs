@@ -27,7 +27,8 @@
 //!   Plain commands need no such transaction on the local group, or on the only shard of a single node.
 //! - A cross-shard command takes a split commit if it divides by key, and is optimistic otherwise. An EXEC or
 //!   a pipeline is optimistic if any of its commands is.
-//! - A blocking attempt is one operation on its shard, or an optimistic transaction.
+//! - A blocking attempt is one operation on its shard, or an optimistic transaction. Consecutive pops on one
+//!   shard share their first attempt.
 //!
 //! Three more paths can be added to another path, below the front end:
 //!
@@ -100,6 +101,20 @@ impl Connections {
 }
 
 impl Frontend<'_> {
+    /// Like `process_command`, for a command that the unparsed input `rest` follows.
+    #[inline]
+    pub(crate) fn process_parsed(&mut self, connection: ConnectionId, args: &[&[u8]], rest: &[u8]) -> bool {
+        if command::args::is(args[0], "watch") {
+            self.plan_watch(connection, rest);
+        }
+        let taken = self.process_command(connection, args, !rest.is_empty());
+        // Malformed input would close the connection before the run's pops are answered.
+        if self.state.blocked.has_open_run() && resp::request::peek_keys(rest).next().is_none() {
+            self.connections.suspend(connection);
+        }
+        taken
+    }
+
     /// Dispatches a command and records its statistics. Returns false if the command must wait and be parsed
     /// again. `has_more` says that more input follows the command.
     pub(crate) fn process_command(

@@ -13,6 +13,7 @@
 //! result.
 
 use crate::args::owned_args;
+use crate::connection::Acknowledgement;
 use crate::connection::reply::SHORT_REPLY_BYTES_MAX;
 use crate::databases::database_index_of;
 use crate::frontend::Frontend;
@@ -59,6 +60,10 @@ pub(crate) struct MultiState {
     commands: Option<QueuedCommands>,
     /// The watched keys, with their versions.
     watched: Vec<WatchedKey>,
+    /// Whether the WATCH that is being dispatched is to be deferred.
+    defers_watch: bool,
+    /// Whether a WATCH was deferred, so that its keys are missing from `watched`.
+    has_deferred_watch: bool,
     /// The EXEC in flight.
     executing: Option<PendingExec>,
     /// The EXEC whose reply waits for a command that runs on this node.
@@ -70,9 +75,14 @@ pub(crate) struct MultiState {
 pub(crate) struct KeptTransaction {
     commands: Option<QueuedCommands>,
     watched: Vec<WatchedKey>,
+    has_deferred_watch: bool,
 }
 
 impl KeptTransaction {
+    fn new(queued: QueuedCommands, watched: Vec<WatchedKey>) -> Self {
+        Self { commands: Some(queued), watched, has_deferred_watch: false }
+    }
+
     /// The memory of the transaction's commands.
     pub(crate) fn bytes(&self) -> usize {
         self.commands.as_ref().map_or(0, QueuedCommands::memory_bytes)
@@ -165,6 +175,11 @@ impl MultiState {
         self.watched.len()
     }
 
+    /// Whether the WATCH that is being dispatched is to be deferred.
+    pub(crate) fn defers_watch(&self) -> bool {
+        self.defers_watch
+    }
+
     /// True if a queued command satisfies the predicate.
     pub(crate) fn contains(&self, predicate: impl Fn(&Spec) -> bool) -> bool {
         self.commands.iter().flat_map(|queued| &queued.commands).any(|(spec, _)| predicate(spec))
@@ -218,12 +233,19 @@ impl MultiState {
     pub(crate) fn exchange(&mut self, kept: &mut KeptTransaction) {
         std::mem::swap(&mut self.commands, &mut kept.commands);
         std::mem::swap(&mut self.watched, &mut kept.watched);
+        std::mem::swap(&mut self.has_deferred_watch, &mut kept.has_deferred_watch);
     }
 
     /// Drops the queued commands and the watched keys, as DISCARD does.
     pub(crate) fn discard(&mut self) {
         self.commands = None;
-        self.watched = Vec::new();
+        self.take_watched();
+    }
+
+    /// Ends all watches, and returns the watched keys.
+    fn take_watched(&mut self) -> Vec<WatchedKey> {
+        self.has_deferred_watch = false;
+        std::mem::take(&mut self.watched)
     }
 }
 
@@ -255,7 +277,7 @@ impl Frontend<'_> {
             }
             (id::MULTI, false) => {
                 client.transaction.commands = Some(QueuedCommands::default());
-                self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
+                self.connections.acknowledge(connection, Acknowledgement::Multi);
             }
             (id::EXEC, false) => self.connections.reply_error(connection, "ERR EXEC without MULTI"),
             (id::EXEC, true) => self.exec(connection),
@@ -269,7 +291,7 @@ impl Frontend<'_> {
                 if spec.id == id::DISCARD {
                     client.transaction.discard();
                 } else {
-                    client.transaction.watched = Vec::new();
+                    client.transaction.take_watched();
                 }
                 self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
             }
@@ -327,6 +349,6 @@ impl Frontend<'_> {
         queued.node_commands +=
             usize::from(matches!(spec.scope, Scope::Node | Scope::Connection) && !spec.is_publish());
         queued.commands.push((spec, owned_args(args)));
-        self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
+        self.connections.acknowledge(connection, Acknowledgement::Queued);
     }
 }

@@ -59,9 +59,7 @@ impl MultiRaft {
             if io.env.disk().is_full() {
                 let error = io.env.disk().refusal();
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
-            } else if let Op::Command(invocation) = op
-                && let Some(reply) = replica.wakeups().queueing_reply(invocation)
-            {
+            } else if let Some(reply) = replica.wakeups().queueing_reply(op) {
                 self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(reply)));
             } else if self.shared.needs_admission(io.env)
                 && let Err(rejection) = replica.admission().admit(&mut self.shared.context(io), op)

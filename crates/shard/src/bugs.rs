@@ -152,6 +152,8 @@ pub struct Bugs {
     pub stream_pauses_without_followers: bool,
     /// Bugs in reads at followers.
     pub reads: ReadBugs,
+    /// Bugs in the shortcuts of blocking commands.
+    pub waits: WaitBugs,
     /// Bugs in the value cache.
     pub values: keyspace::cold::Bugs,
     /// Bugs in two-phase commit.
@@ -180,6 +182,17 @@ pub struct Bugs {
     pub backup_skips_audits: bool,
     /// A continuous backup takes a cluster for idle although its keys have changed.
     pub backup_misses_changes: bool,
+}
+
+/// Known bugs in the paths that spare a blocking command a log entry of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WaitBugs {
+    /// A gateway believes its own replica that a pop's keys are empty, and doesn't ask the leader.
+    pub probe_trusts_own_replica: bool,
+    /// A push wakes only the consumers that can be woken early, and nobody when it is applied.
+    pub early_wakeup_is_final: bool,
+    /// A run of pops goes on behind a pop that has found nothing.
+    pub run_passes_empty_pop: bool,
 }
 
 /// Known bugs in the paths that serve reads.

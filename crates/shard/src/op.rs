@@ -381,7 +381,8 @@ pub struct Transaction<'a> {
     /// The mapping epoch by which the transaction was routed, unless all its commands have a later epoch.
     pub epoch: MappingEpoch,
     /// Whether the commands must only keep their order, and needn't take effect together. Such a pipeline
-    /// ends at the first command that has to wait for memory, and the earlier commands keep their effects.
+    /// ends at the first command that has to wait for memory or would block, and the earlier commands keep
+    /// their effects.
     pub is_pipeline: bool,
 }
 

@@ -7,9 +7,11 @@
 //! long as the node runs, and one that fails on the key is logged. Log lines name commands and keys, never
 //! elements.
 
-use super::{BlockedCommand, Blocking};
+use super::Blocking;
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
+use command::spec::Keys;
+use command::{Spec, id};
 use coordinator::split::next_reply;
 use env::api::Level;
 use env::request::Waiter;
@@ -38,37 +40,57 @@ pub(super) struct Requeue {
 }
 
 impl Requeue {
-    /// The requeue for the elements in `reply`, or `None` if dropping the reply loses nothing.
-    fn of(command: &BlockedCommand, reply: &[u8]) -> Option<Self> {
-        let args = command::blocking::requeue_command(command.spec, &args_of(&command.args), reply)?;
-        let key = Bytes::copy_from_slice(args.get(1)?);
-        let expires_at = command.expiries.iter().find(|(theirs, _)| *theirs == key).map(|(_, at)| *at);
-        Some(Self {
-            name: command.spec.name,
-            database: command.attempt_database,
-            key,
-            args,
-            expires_at,
-            is_in_flight: false,
-        })
-    }
-
     fn describe(&self) -> String {
         let key = self.key[..self.key.len().min(LOGGED_KEY_BYTES_MAX)].escape_ascii();
         format!("the data that '{}' popped from '{key}' for a disconnected client", self.name)
     }
 }
 
+/// True if a command's popped elements exist only in its reply. BLMOVE keeps them in a list, and XREADGROUP
+/// keeps them as pending entries.
+pub(super) fn needs_requeue(spec: &Spec) -> bool {
+    matches!(spec.id, id::BLPOP | id::BRPOP | id::BLMPOP | id::BZPOPMIN | id::BZPOPMAX | id::BZMPOP)
+}
+
+/// The keys that the requeue of a pop's elements may have to create again.
+pub(super) fn keys_to_restore<'a>(pop: &Invocation<'a>) -> Keys<'a> {
+    if needs_requeue(pop.spec) { pop.spec.keys(&pop.args) } else { Keys::new() }
+}
+
+/// The commands that read the expiries of a pop's `keys_to_restore`.
+pub(super) fn expiry_lookups<'a>(pop: &Invocation<'a>) -> impl Iterator<Item = Invocation<'a>> + use<'a> {
+    let (spec, database) = (command::by_id(id::PEXPIRETIME).expect("it is in the table"), pop.database);
+    let lookup = move |key: &'a [u8]| bind(spec, database, Args::from_iter([&b"pexpiretime"[..], key]));
+    keys_to_restore(pop).into_iter().map(lookup)
+}
+
+/// The keys that have an expiry, with that expiry. `replies` begins with the replies to `expiry_lookups`.
+pub(super) fn expiries_in(keys: &[&[u8]], mut replies: &[u8]) -> Vec<(Bytes, UnixMillis)> {
+    let mut expiries = Vec::new();
+    for key in keys {
+        let reply;
+        (reply, replies) = next_reply(replies);
+        if let Ok(Some((Frame::Integer(at @ 0..), _))) = Frame::parse(reply) {
+            expiries.push((Bytes::copy_from_slice(key), UnixMillis(at as u64)));
+        }
+    }
+    expiries
+}
+
 fn invocation<'a>(database: DatabaseId, args: Args<'a>) -> Option<Invocation<'a>> {
-    Some(Invocation {
-        spec: command::resolve(&args).ok()?,
+    Some(bind(command::resolve(&args).ok()?, database, args))
+}
+
+fn bind<'a>(spec: &'static Spec, database: DatabaseId, args: Args<'a>) -> Invocation<'a> {
+    Invocation {
+        spec,
         database,
         target: None,
         epoch: base::MappingEpoch::ANY,
         protocol: Protocol::Resp2,
         dialect: command::Dialect::Redis7,
         args,
-    })
+    }
 }
 
 impl Blocking<'_> {
@@ -76,9 +98,7 @@ impl Blocking<'_> {
     /// through the log, so it sees the same state as the pop, and its reply is equally recoverable after a
     /// partition.
     pub(super) fn look_up_expiries(&mut self, id: u64, group: GroupId, pop: &Invocation<'_>) {
-        let keys = pop.spec.keys(&pop.args);
-        let lookup = |key: &_| invocation(pop.database, Args::from_iter([&b"pexpiretime"[..], *key]));
-        let commands = keys.iter().filter_map(lookup).collect();
+        let commands = expiry_lookups(pop).collect();
         self.write_recoverably(
             group,
             Waiter::Requeue(id),
@@ -90,26 +110,34 @@ impl Blocking<'_> {
         let (Some(command), [1, replies @ ..]) = (self.blocked.commands.get(&id), outcome) else {
             return;
         };
-        let (mut replies, mut expiries) = (replies, Vec::new());
-        for key in command.spec.keys(&args_of(&command.args)) {
-            let reply;
-            (reply, replies) = next_reply(replies);
-            if let Ok(Some((Frame::Integer(at @ 0..), _))) = Frame::parse(reply) {
-                expiries.push((Bytes::copy_from_slice(key), UnixMillis(at as u64)));
-            }
-        }
+        let expiries = expiries_in(&command.spec.keys(&args_of(&command.args)), replies);
         self.blocked.set_expiries(id, expiries);
     }
 
     /// Requeues the elements in a command's reply.
     pub(super) fn requeue(&mut self, id: u64, reply: &[u8]) {
+        let Some(command) = self.blocked.commands.get(&id) else { return };
+        let (args, expiries) = (command.args.clone(), command.expiries.clone());
+        self.requeue_popped(command.spec, command.attempt_database, &args_of(&args), &expiries, reply);
+    }
+
+    /// Requeues the elements in a pop's reply, unless dropping the reply loses nothing. `expiries` are those
+    /// of the pop's keys just before the pop.
+    pub(super) fn requeue_popped(
+        &mut self,
+        spec: &'static Spec,
+        database: DatabaseId,
+        pop: &[&[u8]],
+        expiries: &[(Bytes, UnixMillis)],
+        reply: &[u8],
+    ) {
         if base::bug!(self.env.config().bugs.skips_requeue) {
             return;
         }
-        let Some(requeue) = self.blocked.commands.get(&id).and_then(|command| Requeue::of(command, reply))
-        else {
-            return;
-        };
+        let Some(args) = command::blocking::requeue_command(spec, pop, reply) else { return };
+        let key = Bytes::copy_from_slice(&args[1]);
+        let expires_at = expiries.iter().find(|(theirs, _)| *theirs == key).map(|(_, at)| *at);
+        let requeue = Requeue { name: spec.name, database, key, args, expires_at, is_in_flight: false };
         self.env.log(Level::Info, format!("{} is being requeued", requeue.describe()));
         self.blocked.next += 1;
         self.send_requeue(self.blocked.next, requeue);

@@ -6,6 +6,7 @@ use super::failure::Failure;
 use super::held_replies::Run;
 use super::reroute::Reroute;
 use super::shared_output::SharedOutput;
+use super::withheld::Withheld;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
 use crate::swap::selection::Selection;
@@ -137,6 +138,8 @@ pub(crate) struct Client {
     pub(super) soft_since: Option<Time>,
     /// MULTI and WATCH state.
     pub(crate) transaction: MultiState,
+    /// The replies that wait for the EXEC of `transaction`.
+    pub(super) withheld: Withheld,
     pub(super) output: Vec<u8>,
     pub(super) shared: SharedOutput,
     /// The buffer for pushes between `hold_pushes` and `release_pushes`.
@@ -252,6 +255,7 @@ impl Client {
             is_replica: false,
             soft_since: None,
             transaction: MultiState::default(),
+            withheld: Withheld::default(),
             output: Vec::new(),
             shared: SharedOutput::default(),
             held_pushes: None,
@@ -297,7 +301,7 @@ impl Client {
 
     /// Whether a tracked reply may be unsent. Such a reply may also wait behind a command that is repeated.
     pub(crate) fn has_tracked_in_flight(&self) -> bool {
-        self.tracked > 0 || self.reroute.has_backlog()
+        self.tracked > 0 || self.reroute.may_have_tracked()
     }
 
     /// The capacity of the output buffer.

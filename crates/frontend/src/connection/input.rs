@@ -152,6 +152,7 @@ impl Frontend<'_> {
     /// Runs the commands at the front of `data`, and returns the number of bytes consumed.
     fn parse_commands(&mut self, connection: ConnectionId, data: &[u8]) -> usize {
         let consumed = self.dispatch_commands(connection, data);
+        self.connections.end_withholding(connection);
         self.submit_pipeline(connection);
         consumed
     }
@@ -188,7 +189,7 @@ impl Frontend<'_> {
                         continue;
                     }
                     if !self.admitter().admit(connection, &mut turn, &args, (consumed, data.len() - at))
-                        || !self.process_command(connection, &args, at + consumed < data.len())
+                        || !self.process_parsed(connection, &args, &data[at + consumed..])
                     {
                         // The command must wait, and will be parsed again.
                         break;

@@ -46,11 +46,13 @@ impl Connections {
             client.next_sequence() == ticket.sequence() + 1,
             "{ticket:?}"
         );
-        let Some(QueuedReply::Pending { spec, group, muted, pushes, tracked, .. }) = client.queue.pop_back()
+        let Some(QueuedReply::Pending { spec, group, muted, withheld, pushes, tracked, .. }) =
+            client.queue.pop_back()
         else {
             return None;
         };
-        client.push_ready(if muted { b"" } else { first }, true);
+        let joined = withheld.followed_by(first);
+        client.push_ready(if muted { b"" } else { joined.as_deref().unwrap_or(first) }, true);
         client.tracked -= u32::from(tracked);
         if let Some(group) = group {
             client.remove_pending(group);

@@ -62,7 +62,7 @@ impl Client {
     /// Closes the connection after the replies before position `at` of its queue. Later replies are dropped,
     /// since the client would match them with the wrong commands.
     pub(crate) fn disconnect_at(&mut self, at: usize) {
-        (self.closing, self.reply_mode) = (true, ReplyMode::Off);
+        (self.closing, self.reply_mode, self.withheld) = (true, ReplyMode::Off, Default::default());
         for entry in self.queue.iter_mut().skip(at) {
             match entry {
                 QueuedReply::Pending { muted, .. } => *muted = true,
@@ -161,9 +161,8 @@ impl Frontend<'_> {
         }
         let is_blocked = self.state.blocked.is_blocked(id);
         let mut replies = Vec::new();
-        for (sequence, entry) in
-            (client.first..).zip(&client.queue).take(client.pending() - usize::from(is_blocked))
-        {
+        // A blocked client's only pending commands are its blocked command and the pops behind that command.
+        for (sequence, entry) in (client.first..).zip(&client.queue).filter(|_| !is_blocked) {
             if let QueuedReply::Pending { spec, .. } = entry
                 && (matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster) || spec.id == id::EXEC)
             {

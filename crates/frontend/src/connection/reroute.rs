@@ -2,6 +2,7 @@
 //! - A shard has refused the command because its database was swapped, or because memory was in use.
 //! - Admission control has dropped the reply of a read.
 //! - The leader that executed a read was deposed.
+//! - A blocking pop has shared an earlier pop's attempt, and hasn't been served.
 //!
 //! A connection *keeps* a copy of its pending commands. A rejected command stays pending until the other
 //! commands are answered and, after a swap, until this node has the new mapping. Then the reply queue moves
@@ -11,6 +12,7 @@
 //! pending commands have the same mapping epoch, and the same database unless they succeed or fail together.
 
 use super::memory_backoff::MemoryBackoff;
+use super::withheld::Withheld;
 use super::{Batch, Client, Connections, QueuedReply, ReplyMode, ReplyState};
 use crate::frontend::Frontend;
 use crate::multi::KeptTransaction;
@@ -81,6 +83,7 @@ enum Step {
         spec: &'static Spec,
         muted: bool,
         transaction: KeptTransaction,
+        withheld: Withheld,
     },
 }
 
@@ -89,6 +92,15 @@ impl Reroute {
     #[inline]
     pub(crate) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
+    }
+
+    /// Whether the backlog may give a reply that pushes must not overtake. A blocking pop's reply is never
+    /// cached, and may not come for hours.
+    pub(super) fn may_have_tracked(&self) -> bool {
+        self.backlog.iter().any(|step| match step {
+            Step::Reply(reply) => reply.is_tracked(),
+            Step::Command { spec, .. } => !(spec.is_write() && spec.flags.has(Flags::BLOCKING)),
+        })
     }
 
     /// Whether a command waits to be routed again.
@@ -243,10 +255,11 @@ impl Client {
     /// client may have begun another MULTI meanwhile. WATCH needs no exchange: nothing was dispatched behind
     /// it, and it adds to the connection's current state.
     fn exchange_transactions(&mut self) {
-        if let Some(Step::Command { spec, transaction, .. }) = self.reroute.backlog.front_mut()
+        if let Some(Step::Command { spec, transaction, withheld, .. }) = self.reroute.backlog.front_mut()
             && spec.id != id::WATCH
         {
             self.transaction.exchange(transaction);
+            std::mem::swap(&mut self.withheld, withheld);
         }
     }
 
@@ -254,7 +267,7 @@ impl Client {
     fn detach_queue(&mut self) {
         let end = self.next_sequence();
         while let Some(entry) = self.queue.pop_back() {
-            let QueuedReply::Pending { spec, muted, pushes, .. } = entry else {
+            let QueuedReply::Pending { spec, muted, withheld, pushes, .. } = entry else {
                 self.reroute.backlog.push_front(Step::Reply(entry));
                 continue;
             };
@@ -271,7 +284,8 @@ impl Client {
             base::invariant!("a rejected command was kept", !commands.is_empty());
             for (index, args) in commands.into_iter().rev() {
                 let transaction = self.reroute.transactions.remove(&sequence).unwrap_or_default();
-                self.reroute.backlog.push_front(Step::Command { index, args, spec, muted, transaction });
+                let command = Step::Command { index, args, spec, muted, transaction, withheld };
+                self.reroute.backlog.push_front(command);
             }
         }
         // Late replies to the old tickets are ignored.
@@ -303,6 +317,23 @@ impl Connections {
         }
         client.reroute.route = route;
         true
+    }
+
+    /// Marks a pending command that wasn't executed for another dispatch. The command must be kept.
+    pub(crate) fn dispatch_again(&mut self, ticket: ReplyTicket) {
+        if let Some(client) = self.of(ticket).filter(|client| !client.has_answered(ticket.sequence())) {
+            client.reject(ticket);
+            self.resumable.push(ticket.connection());
+        }
+    }
+
+    /// Closes a connection after the reply to a pending command. Later replies are dropped, and so are the
+    /// commands that wait for another dispatch.
+    pub(crate) fn drop_commands_behind(&mut self, ticket: ReplyTicket) {
+        if let Some(client) = self.of(ticket) {
+            client.disconnect_at((ticket.sequence() + 1).saturating_sub(client.first) as usize);
+            client.reroute.backlog.clear();
+        }
     }
 
     /// Keeps a committed request from being repeated because its reply looks like a rejection. A script may

@@ -43,6 +43,9 @@ impl Frontend<'_> {
         route: Option<&Route<'_>>,
         may_wait: bool,
     ) -> Path {
+        if self.state.blocked.has_open_run() {
+            return if self.state.blocked.joins_run(spec, args, route) { Path::Direct } else { Path::Wait };
+        }
         let is_ordered = self.env.config().pipeline_order == PipelineOrder::Connection;
         let is_ordered = is_ordered && !base::bug!(self.env.config().bugs.pipelines_skip_order);
         if let Some(route) = route.filter(|_| is_ordered) {

@@ -56,10 +56,13 @@ impl Frontend<'_> {
         self.state.pipeline.push_message(ticket, message_of(spec, args));
     }
 
-    /// Submits the open pipeline, if there is one.
+    /// Submits the open pipeline or run of pops, if there is one.
     #[inline]
     pub(crate) fn submit_pipeline(&mut self, connection: ConnectionId) {
         self.take_shared_cut();
+        if self.state.blocked.has_open_run() {
+            self.blocking().submit_run();
+        }
         let Some(first) = self.state.pipeline.first_ticket() else { return };
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {

@@ -87,6 +87,8 @@ pub(super) fn must_wait_for_pipeline(
     let continues_publishing = client.current().is_publish() && spec.is_publish() && !is_subscribed;
     match spec.scope {
         _ if env.config().pipeline_order == PipelineOrder::Strict => true,
+        // A deferred WATCH takes effect with its EXEC, which is ordered.
+        _ if spec.id == id::WATCH && client.transaction.defers_watch() => false,
         _ if is_pipeline_barrier(spec) => !continues_publishing,
         Scope::Cluster | Scope::Script => true,
         Scope::Keys

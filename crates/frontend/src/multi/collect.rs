@@ -1,11 +1,13 @@
 //! An EXEC as one request of its connection's pipeline. Such a transaction has only commands on keys, plus
-//! either scripts or PUBLISH commands. It watches no keys, so the connection can go on while it is pending.
+//! either scripts or PUBLISH commands. It has no versions to check, so the connection can go on while it is
+//! pending.
 
 use super::exec::exec_shortage;
-use super::plan::exec_abort;
+use super::plan::{ExecRoute, exec_abort};
+use super::watch::has_lost_watch;
 use super::{KeptTransaction, QueuedCommands};
 use crate::databases::invocation_in;
-use crate::dispatch::route::{Route, route_command};
+use crate::dispatch::route::route_command;
 use crate::frontend::Frontend;
 use crate::pubsub::message_of;
 use base::DatabaseIndex;
@@ -15,13 +17,15 @@ use coordinator::split::Merge;
 use env::request::{ConnectionId, ReplyTicket};
 use resp::Protocol;
 use shard::op::args_of;
+use smallvec::SmallVec;
 
 impl Frontend<'_> {
     /// Whether a client's EXEC can join the pipeline that is being collected, or open one.
     pub(crate) fn exec_joins_pipeline(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
-        let is_simple =
-            client.transaction.watched.is_empty() && self.state.tracking.of(client.id()).is_none();
+        let is_simple = client.transaction.watched.is_empty()
+            && !has_lost_watch(client)
+            && self.state.tracking.of(client.id()).is_none();
         let fits = |it: &mut QueuedCommands| {
             is_simple
                 && !it.aborted
@@ -55,13 +59,11 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = client.transaction.commands.take() else { return };
         let (index, protocol) = (client.database(), client.protocol());
+        let watched = client.transaction.take_watched();
         match self.push_exec(connection, index, protocol, &queued) {
             Ok(ticket) => {
                 if let Some(client) = self.connections.get(connection) {
-                    client.reroute.keep_transaction(
-                        ticket,
-                        KeptTransaction { commands: Some(queued), watched: Vec::new() },
-                    );
+                    client.reroute.keep_transaction(ticket, KeptTransaction::new(queued, watched));
                 }
             }
             Err(error) => self.connections.reply_error(connection, error),
@@ -77,35 +79,28 @@ impl Frontend<'_> {
         queued: &QueuedCommands,
     ) -> Result<ReplyTicket, String> {
         exec_shortage(self.connections, self.env, self.raft, self.coordinator, queued).map_or(Ok(()), Err)?;
-        let mut on_keys = Vec::with_capacity(queued.commands.len());
-        for (spec, args) in queued.commands.iter().filter(|(spec, _)| !spec.is_publish()) {
+        let routes =
+            queued.commands.iter().map(|(spec, args)| ExecRoute::of(self.raft, index, spec, &args_of(args)));
+        let mut routes: SmallVec<_, 4> = routes.collect();
+        let is_optimistic = ExecRoute::share_workspace(&mut routes).is_some();
+        let (mut commands, mut parts) = (Vec::with_capacity(routes.len()), Vec::with_capacity(routes.len()));
+        for (&(spec, ref args), route) in queued.commands.iter().zip(&routes) {
             let args = args_of(args);
-            let route = match spec.scope {
-                Scope::Script => Route::Optimistic,
-                _ => route_command(self.raft, index, spec, &args),
-            };
-            let invocation = invocation_in(self.env, self.raft, index, protocol, spec, &args);
-            on_keys.push((invocation.map_err(|error| exec_abort(&error))?, route));
-        }
-        let is_optimistic = on_keys.iter().any(|(command, route)| route.is_optimistic(command.spec));
-        let (mut commands, mut parts) =
-            (Vec::with_capacity(queued.commands.len()), Vec::with_capacity(on_keys.len()));
-        let mut on_keys = on_keys.iter();
-        for &(spec, ref args) in &queued.commands {
             if spec.is_publish() {
-                commands.push(Queued::Publish(spec, message_of(spec, &args_of(args))));
+                commands.push(Queued::Publish(spec, message_of(spec, &args)));
                 continue;
             }
-            let (command, route) = on_keys.next().expect("each other command is routed");
-            self.state.history.record_key_accesses(self.raft, index, spec, &command.args);
+            let command = invocation_in(self.env, self.raft, index, protocol, spec, &args)
+                .map_err(|error| exec_abort(&error))?;
+            self.state.history.record_key_accesses(self.raft, index, spec, &args);
             let (parts_before, mut merge) = (parts.len(), Merge::Same);
             match route {
-                Route::One(group) if !is_optimistic => parts.push((*group, command.clone())),
-                Route::Split(split) if !is_optimistic => {
-                    parts.extend(split.parts(command));
+                ExecRoute::One(group) => parts.push((*group, command)),
+                ExecRoute::Split(split) => {
+                    parts.extend(split.parts(&command));
                     merge = split.merge.clone();
                 }
-                _ => parts.push((self.raft.local_group_at(index).unwrap_or(OPTIMISTIC), command.clone())),
+                _ => parts.push((self.raft.local_group_at(index).unwrap_or(OPTIMISTIC), command)),
             }
             commands.push(Queued::OnKeys(Merged {
                 spec,

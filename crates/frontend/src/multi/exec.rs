@@ -3,6 +3,7 @@
 use super::advance::scripts_to_cache;
 use super::order::Ordered;
 use super::plan::{ExecPlan, exec_abort};
+use super::watch::has_lost_watch;
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
 use crate::connection::Connections;
 use crate::connection::oversized::NO_ROOM;
@@ -83,7 +84,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let (protocol, database) = (client.protocol(), client.database());
         let Some(queued) = client.transaction.commands.take() else { return };
-        let watched = std::mem::take(&mut client.transaction.watched);
+        let (has_lost_watch, watched) = (has_lost_watch(client), client.transaction.take_watched());
         if queued.is_dropped {
             return self
                 .connections
@@ -102,7 +103,7 @@ impl Frontend<'_> {
             self.raft.database(key.index) == Some(key.database)
                 && !self.raft.view().swaps.has_moved(key.database, key.epoch)
         };
-        if !watched.iter().all(is_same_database) {
+        if has_lost_watch || !watched.iter().all(is_same_database) {
             self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }

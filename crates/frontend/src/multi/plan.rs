@@ -56,6 +56,33 @@ pub(super) enum ExecRoute<'a> {
     Node,
 }
 
+impl<'a> ExecRoute<'a> {
+    /// The route of a queued command that is a script, has keys, or needs no shard.
+    #[inline]
+    pub(super) fn of(raft: &MultiRaft, index: DatabaseIndex, spec: &Spec, args: &[&'a [u8]]) -> Self {
+        match spec.scope {
+            Scope::Script => Self::Optimistic,
+            Scope::Keys => match route_command(raft, index, spec, args) {
+                route if route.is_optimistic(spec) => Self::Optimistic,
+                Route::One(group) => Self::One(group),
+                Route::Split(split) => Self::Split(split),
+                Route::Optimistic => Self::Optimistic,
+            },
+            Scope::Connection | Scope::Node | Scope::Cluster => Self::Node,
+        }
+    }
+
+    /// If one command of a transaction is optimistic, makes all its commands on keys optimistic, and returns
+    /// the position of that command.
+    pub(super) fn share_workspace(routes: &mut [Self]) -> Option<usize> {
+        let position = routes.iter().position(|route| matches!(route, Self::Optimistic))?;
+        for route in routes.iter_mut().filter(|route| !matches!(route, Self::Node)) {
+            *route = Self::Optimistic;
+        }
+        Some(position)
+    }
+}
+
 impl<'a> ExecPlan<'a> {
     fn add_search(&mut self, search: &Prepared, pin: &'a [Vec<u8>], groups: Vec<GroupId>) {
         groups.iter().for_each(|group| self.shards.entry(*group).or_default().commands.push(search.pin(pin)));
@@ -89,28 +116,21 @@ impl Planner<'_> {
             own.or(self.raft.view().shards.first().copied().filter(|_| self.raft.view().shards.len() == 1));
         let route_of = |spec: &'static Spec, args: &Args<'a>, denied: &Option<Denied>| match spec.scope {
             _ if denied.is_some() => Ok(ExecRoute::Node),
-            Scope::Connection | Scope::Node => Ok(ExecRoute::Node),
             Scope::Script if is_map_reduce(spec, args) => Err(NOT_IN_MULTI.into()),
-            Scope::Script => Ok(ExecRoute::Optimistic),
             // `prepare_searches` routes a valid search. For an invalid search, this node gives the error.
             Scope::Cluster if spec.group == command::spec::Group::Search => Ok(ExecRoute::Node),
             Scope::Cluster if let Some(alone) = alone => Ok(ExecRoute::One(alone)),
             Scope::Cluster => check_args(spec, args)
                 .map(|()| route_over_all(self.raft, spec, args))
                 .map_err(|error| error.text().into_owned()),
-            Scope::Keys => match route_command(self.raft, index, spec, args) {
-                Route::One(group) => Ok(ExecRoute::One(group)),
-                route if route.is_optimistic(spec) => Ok(ExecRoute::Optimistic),
-                Route::Split(split) => Ok(ExecRoute::Split(split)),
-                Route::Optimistic => Ok(ExecRoute::Optimistic),
-            },
+            _ => Ok(ExecRoute::of(self.raft, index, spec, args)),
         };
         crate::search::check_transaction(&queued.commands).map_err(|error| exec_abort(&error))?;
         let mut routes = Vec::with_capacity(queued.commands.len());
         for ((spec, owned), denied) in queued.commands.iter().zip(denied) {
             routes.push(route_of(spec, &args_of(owned), denied).map_err(|error: String| exec_abort(&error))?);
         }
-        if let Some(computes) = routes.iter().position(|route| matches!(route, ExecRoute::Optimistic)) {
+        if let Some(computes) = ExecRoute::share_workspace(&mut routes) {
             let runs_in_workspace = |spec: &Spec| {
                 matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN | id::FLUSHDB | id::FLUSHALL)
             };
@@ -124,9 +144,6 @@ impl Planner<'_> {
                     "'{all}' concerns all keys, and can't share a transaction with '{one}', which has to see keys of several shards at once. \
                      Send it by itself"
                 )));
-            }
-            for route in routes.iter_mut().filter(|route| !matches!(route, ExecRoute::Node)) {
-                *route = ExecRoute::Optimistic;
             }
         }
         Ok(routes)

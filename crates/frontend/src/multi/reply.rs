@@ -202,9 +202,7 @@ impl Frontend<'_> {
                 if let Some(client) = self.connections.of(ticket).filter(|it| it.reroute.is_rejected(ticket))
                 {
                     let PendingExec { queued, watched, .. } = executing;
-                    client
-                        .reroute
-                        .keep_transaction(ticket, KeptTransaction { commands: Some(queued), watched });
+                    client.reroute.keep_transaction(ticket, KeptTransaction::new(queued, watched));
                 }
             }
         }

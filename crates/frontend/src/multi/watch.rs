@@ -1,12 +1,20 @@
 //! WATCH: reads the versions of keys from their shards. EXEC commits only if the versions are unchanged. A
 //! missing key has no version, so a second, logged request gives it one.
+//!
+//! A WATCH may take effect at any moment before its reply is sent. So if the rest of its transaction has
+//! arrived with it, and no other command lies in between, the WATCH is *deferred*: it takes effect together
+//! with the EXEC, and its OK is withheld until then. No key can change in between, so no version is needed.
+//!
+//! Invariant: if the OK of a deferred WATCH is sent before the EXEC's reply, the EXEC aborts.
 
-use super::{WATCHED_MAX, WatchedKey};
+use super::{WATCHED_MAX, WatchedKey, is_immediate};
+use crate::connection::{Acknowledgement, Client};
 use crate::frontend::Frontend;
 use base::{GroupId, OrdMap, Revision};
 use bytes::Bytes;
 use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
+use resp::request::{Progress, Reader};
 use shard::errors::RequestError;
 use shard::op::{Args, Invocation, Op, args_of};
 
@@ -16,7 +24,17 @@ const VERSION_PENDING: Revision = Revision(u64::MAX - 1);
 /// The version of a missing watched key while its watch is being logged. No key ever has this version.
 const VERSION_LOGGING: Revision = Revision(u64::MAX - 2);
 
+/// A WATCH is deferred only if its transaction ends within this many bytes of input.
+const LOOK_AHEAD_BYTES_MAX: usize = 64 << 10;
+
 impl Frontend<'_> {
+    /// Decides whether the WATCH that is about to be dispatched is deferred. `rest` is the input behind it.
+    pub(crate) fn plan_watch(&mut self, connection: ConnectionId, rest: &[u8]) {
+        let Some(client) = self.connections.get(connection) else { return };
+        client.transaction.defers_watch =
+            client.can_withhold() && !client.transaction.has_deferred_watch && ends_watch_at_once(rest);
+    }
+
     /// WATCH: reads the keys' versions from their shards, and replies OK once all are known.
     pub(super) fn watch(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         let Some(invocation) = self.invocation(connection, spec, args) else { return };
@@ -26,6 +44,14 @@ impl Frontend<'_> {
                 "ERR not watched: a client watches at most {WATCHED_MAX} keys (watched-keys-max); its earlier watches remain"
             );
             return self.connections.reply_error(connection, error);
+        }
+        if let Some(client) = self.connections.get(connection)
+            && std::mem::take(&mut client.transaction.defers_watch)
+            && client.can_withhold()
+        {
+            base::mark!("watch_deferred");
+            client.transaction.has_deferred_watch = true;
+            return self.connections.acknowledge(connection, Acknowledgement::Watch);
         }
         let mut keys: OrdMap<GroupId, Args<'_>> = OrdMap::new();
         for key in &args[1..] {
@@ -95,4 +121,27 @@ impl Frontend<'_> {
             self.connections.reply(ticket, b"+OK\r\n");
         }
     }
+}
+
+/// Whether the OK of a client's deferred WATCH has left too early, because an error reply had to follow it.
+pub(super) fn has_lost_watch(client: &Client) -> bool {
+    client.transaction.has_deferred_watch && !client.withholds_watch()
+}
+
+/// Whether `input` begins with UNWATCH, or with a whole transaction from MULTI to EXEC or DISCARD.
+fn ends_watch_at_once(input: &[u8]) -> bool {
+    let mut rest = &input[..input.len().min(LOOK_AHEAD_BYTES_MAX)];
+    let (mut reader, mut in_multi) = (Reader::default(), false);
+    while let Ok(Progress::Command { consumed }) = reader.next(rest) {
+        let args: Args<'_> = reader.args(rest).collect();
+        let Ok(spec) = command::resolve(&args) else { return false };
+        match (spec.id, in_multi) {
+            (id::UNWATCH, false) | (id::EXEC | id::DISCARD, true) => return true,
+            (id::MULTI, false) => in_multi = true,
+            (_, true) if !is_immediate(spec, &args) => {}
+            _ => return false,
+        }
+        rest = &rest[consumed..];
+    }
+    false
 }

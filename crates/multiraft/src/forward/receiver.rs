@@ -232,9 +232,7 @@ impl Replica {
         }
         let op = decode_op(&mut &op[..]).ok()?;
         self.wakeups().record_attempt(cx, &op);
-        if let Op::Command(invocation) = &op
-            && let Some(reply) = self.wakeups().queueing_reply(invocation)
-        {
+        if let Some(reply) = self.wakeups().queueing_reply(&op) {
             // The command blocks at its gateway until it is woken.
             return Some(Outcome::Done(Bytes::from_static(reply)));
         }

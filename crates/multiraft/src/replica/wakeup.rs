@@ -135,14 +135,22 @@ impl Wakeups<'_> {
         self.wake_consumers(cx, key);
     }
 
+    /// The reply to a write that must not pass the consumers that already wait: a blocking pop, or a run of
+    /// pops. A run is refused as a whole if any of its pops must queue.
+    #[inline]
+    pub(crate) fn queueing_reply(&mut self, op: &Op<'_>) -> Option<&'static [u8]> {
+        match op {
+            _ if self.wait_queue.is_empty() => None,
+            Op::Transaction(transaction) if !transaction.is_pipeline => None,
+            _ => op.commands().iter().find_map(|command| self.pop_queueing_reply(command)),
+        }
+    }
+
     /// The reply to a blocking pop if it must queue behind consumers that already wait for its keys. A pop
     /// doesn't queue if a key has the wrong type, because the client must get that error.
-    pub(crate) fn queueing_reply(&mut self, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
+    fn pop_queueing_reply(&mut self, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
         let Invocation { spec, database, ref args, .. } = *invocation;
-        if self.wait_queue.is_empty()
-            || !spec.is_write()
-            || command::blocking::timeout_ms(spec, args).is_none()
-        {
+        if !spec.is_write() || command::blocking::timeout_ms(spec, args).is_none() {
             return None;
         }
         let wanted = match spec.group {
@@ -175,7 +183,7 @@ impl Wakeups<'_> {
             return Some(ATTEMPT_REPLY);
         }
         let time = self.machine.time();
-        self.queueing_reply(&invocation)
+        self.pop_queueing_reply(&invocation)
             .or_else(|| (!finds_nothing(self.machine, &invocation, time)).then_some(ATTEMPT_REPLY))
     }
 
@@ -214,7 +222,9 @@ impl Wakeups<'_> {
             if let (Op::Wakeup { token, .. }, Executed::Nil | Executed::Yes) = (&op, result) {
                 attempts.push((*token, *result == Executed::Yes));
             }
-            if *result != Executed::Nil {
+            let skips_push = base::bug!(self.machine.bugs().waits.early_wakeup_is_final)
+                && op.commands().iter().any(|command| pushed_count(command).is_some());
+            if *result != Executed::Nil && !skips_push {
                 visit_written(&op, &mut databases, |database, key| {
                     if self.wait_queue.has_waiters_on(database, key) {
                         changed.insert((database, Bytes::copy_from_slice(key)));
@@ -287,13 +297,8 @@ impl Replica {
     /// Only a group's sole member does so. In a larger group, an early pop would leave its client with an
     /// unknown outcome whenever the push reaches no majority.
     pub(super) fn record_pushes(&mut self, cx: &mut Context, op: &Op<'_>) {
-        for Invocation { spec, database, args, .. } in op.commands() {
-            let count = match spec.id {
-                id::LPUSH | id::RPUSH => args.len() - 2,
-                // The options of ZADD and its existing members make any higher count a guess.
-                id::ZADD => 1,
-                _ => continue,
-            };
+        for command @ Invocation { database, args, .. } in op.commands() {
+            let Some(count) = pushed_count(command) else { continue };
             if self.wait_queue.has_waiters_on(*database, args[1])
                 && self.raft.progress().count() == 1
                 && !is_available(*database)
@@ -456,6 +461,16 @@ fn finds_nothing(machine: &mut StateMachine, pop: &Invocation<'_>, time: UnixMil
             awaited_keys(spec, args).iter().all(|key| db.kind(key).is_none())
         }
     })
+}
+
+/// The number of elements that a command is expected to add, if it is a push that wakes consumers early.
+fn pushed_count(command: &Invocation<'_>) -> Option<usize> {
+    match command.spec.id {
+        id::LPUSH | id::RPUSH => Some(command.args.len() - 2),
+        // The options of ZADD and its existing members make any higher count a guess.
+        id::ZADD => Some(1),
+        _ => None,
+    }
 }
 
 fn send_wakeup(cx: &mut Context, token: WaitToken) {

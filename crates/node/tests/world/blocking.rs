@@ -10,6 +10,8 @@ use node::api::Level;
 mod costs;
 /// Job queues under contention and faults.
 mod queues;
+/// Blocking pops in a pipeline.
+mod runs;
 
 /// A new client that is blocked in `command`.
 fn blocked_client(world: &mut World, node: u32, command: &[&str]) -> Connection {

@@ -1,6 +1,6 @@
 //! Versions detect every change of a key: also of one that is missing, and after a restore.
 
-use crate::common::{World, config, converse, pipeline, receive_line};
+use crate::common::{World, config, converse, pipeline, receive, receive_line};
 use base::Duration;
 use node::Config;
 use node::wire::PeerMessage;
@@ -137,4 +137,71 @@ fn a_watch_that_a_starting_node_holds_is_answered_within_its_request_timeout() {
     let reply = world.take(client);
     assert!(!world.status(1).loading);
     assert!(reply.starts_with("-TRYAGAIN"), "{reply:?}");
+}
+
+#[test]
+fn transactions_that_arrive_with_their_watches_share_one_entry() {
+    let _mark = base::marks::expect("watch_deferred");
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    world.run_for(Duration::from_secs(10));
+    let leader = world.leader_of("a");
+    for node in 1..=3 {
+        let (client, before) = (world.connect(node), world.status(leader).counters.proposals);
+        let commands =
+            "DEL a b; WATCH a; MULTI; INCR a; EXEC; WATCH a; UNWATCH; WATCH a b; MULTI; INCR a; INCR b; EXEC";
+        world.send(client, &pipeline(commands));
+        let replies = receive(&mut world, client).replace("\r\n", " ");
+        assert!(
+            replies.ends_with(" +OK +OK +QUEUED *1 :1 +OK +OK +OK +OK +QUEUED +QUEUED *2 :2 :1 "),
+            "{replies}"
+        );
+        assert_eq!(world.status(leader).counters.proposals, before + 1);
+    }
+}
+
+/// Another client that learned of the OK could change the key, and the EXEC wouldn't notice.
+#[test]
+fn a_deferred_watch_is_answered_only_with_its_exec() {
+    let mut world = World::cluster(3);
+    let (client, admin) = (world.connect(1), world.connect(1));
+    world.run_for(Duration::from_secs(10));
+    world.link_delay = Duration::from_millis(30);
+    for body in ["SET k 1", "SET k 1; PING", "MSET k 1 a 1 b 1", "EVAL return·redis.call('SET','k',1) 0"] {
+        assert_eq!(world.call(admin, "CLIENT PAUSE 100000 WRITE"), "+OK\r\n");
+        assert_eq!(converse(&mut world, client, &format!("PING; WATCH k; MULTI; {body}; EXEC")), "+PONG");
+        world.send(admin, &pipeline("CLIENT UNPAUSE"));
+        world.run_for(Duration::from_millis(40));
+        assert_eq!(world.take(client), "", "{body}");
+        world.run_for(Duration::from_secs(1));
+        let replies = receive_line(&mut world, client);
+        assert!(replies.starts_with("+OK +OK *") && !replies.contains("*-1"), "{body}: {replies}");
+        world.take(admin);
+    }
+}
+
+#[test]
+fn a_watch_is_deferred_only_if_nothing_can_change_its_key() {
+    let mut world = World::single();
+    let (client, other) = (world.connect(1), world.connect(1));
+    assert_eq!(converse(&mut world, client, "WATCH k; SET k 1; MULTI; INCR k; EXEC"), "+OK +OK +OK *-1");
+    // The EXEC hasn't arrived yet.
+    assert_eq!(converse(&mut world, client, "WATCH k; MULTI; INCR k"), "+OK +OK");
+    converse(&mut world, other, "SET k 1");
+    assert_eq!(converse(&mut world, client, "EXEC"), "*-1");
+    // An earlier watch still counts.
+    converse(&mut world, client, "WATCH k");
+    converse(&mut world, other, "SET k 1");
+    assert_eq!(converse(&mut world, client, "WATCH j; MULTI; INCR k; EXEC"), "+OK +OK *-1");
+    assert_eq!(converse(&mut world, client, "WATCH k; MULTI; INCR k; EXEC"), "+OK +OK *1 :2");
+}
+
+#[test]
+fn a_deferred_watch_whose_multi_is_denied_still_guards_the_next_exec() {
+    let mut world = World::single();
+    let (client, admin) = (world.connect(1), world.connect(1));
+    converse(&mut world, admin, "ACL SETUSER u on nopass ~* +@all -multi");
+    let replies = converse(&mut world, client, "AUTH u x; WATCH k; MULTI; SET k 1; EXEC");
+    assert!(replies.starts_with("+OK +OK -NOPERM") && replies.ends_with("EXEC without MULTI"), "{replies}");
+    converse(&mut world, admin, "ACL SETUSER u +multi");
+    assert_eq!(converse(&mut world, client, "WATCH j; MULTI; INCR k; EXEC"), "+OK +OK *-1");
 }

@@ -8,6 +8,7 @@ use crate::change_stream::{may_be_sent_verbatim, record_verbatim};
 use crate::errors::RequestError;
 use crate::keyspace_events::record_lookups;
 use crate::lock_set::named_locks;
+use crate::nil::is_nil;
 use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
 use crate::prefetch::{prefetch_all, prefetch_command, prefetch_transaction};
 use crate::spending::Spending;
@@ -295,6 +296,11 @@ fn is_atomic(transaction: &Transaction<'_>) -> bool {
     writes && !is_pipeline
 }
 
+/// Whether a command with this reply would block its client outside a transaction.
+fn would_block(invocation: &Invocation<'_>, reply: &[u8]) -> bool {
+    command::blocking::timeout_ms(invocation.spec, &invocation.args).is_some() && is_nil(reply)
+}
+
 fn has_available_command(transaction: &Transaction<'_>) -> bool {
     transaction.commands.iter().any(|command| is_available(command.database))
 }
@@ -313,7 +319,8 @@ pub(super) struct Attached<'a> {
 /// this output. If `alone`, no other shard takes part, so a command over all shards gives its final reply.
 /// Otherwise such a command gives this shard's partial result, which the gateway merges.
 ///
-/// An atomic transaction that exceeds its memory ends early, and the caller must undo it.
+/// An atomic transaction that exceeds its memory ends early, and the caller must undo it. A pipeline ends
+/// after a blocking command that has found nothing, and has no replies for the later commands.
 pub(super) fn run_transaction(
     keyspace: &mut Keyspace,
     Attached { mut available, mut indexes }: Attached<'_>,
@@ -381,6 +388,9 @@ pub(super) fn run_transaction(
         // Replies are bounded far below 4 GiB.
         let length = (to.len() - length_at - 4) as u32;
         to[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
+        if transaction.is_pipeline && would_block(invocation, &to[length_at + 4..]) {
+            break;
+        }
     }
     if let Some(write_set) = &transaction.write_set {
         apply_write_set(keyspace, available, write_set.mutations(), now);

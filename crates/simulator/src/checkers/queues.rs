@@ -7,7 +7,8 @@
 //! are atomic. Nor does a disconnect in a healthy cluster, where the element is requeued. A reply that a node
 //! sent before it could see the disconnect counts as a pop.
 //!
-//! In a healthy cluster, no element stays in its queue while a client waits for it.
+//! In a healthy cluster, no element stays in its queue while a client waits for it. In any cluster, a pop
+//! times out only if its queues were empty at some moment, or if it has waited long behind other consumers.
 
 use super::Violation;
 use crate::history::{History, ORDERED, Operation, Outcome, QUEUES, QueueAction, QueueIndex, Reply};
@@ -22,6 +23,10 @@ const REQUEUE_MAX: u64 = 1_000_000_000;
 
 /// The longest that a healthy cluster may take to wake a waiting client and serve it.
 const WAKEUP_MAX: u64 = 1_500_000_000;
+
+/// A pop that replies nil within this time hasn't given up behind other consumers, which takes the request
+/// timeout.
+const PROMPT_NIL_MAX: u64 = 2_500_000_000;
 
 type Call = Operation<QueueAction>;
 
@@ -73,6 +78,7 @@ impl Checker<'_> {
         }
         self.check_order()?;
         self.check_wakeups()?;
+        self.check_nils()?;
         self.check_no_loss()
     }
 
@@ -137,18 +143,38 @@ impl Checker<'_> {
         let long_waits = self.calls.iter().enumerate();
         let long_waits = long_waits.filter(|(_, call)| call.returned > call.called.max(healthy) + WAKEUP_MAX);
         let long_waits: Vec<(usize, &Call)> = long_waits.collect();
-        for (element, queue, until) in self.stays() {
-            let push = &self.calls[element];
-            if push.action != QueueAction::Push(queue) || !matches!(push.outcome, Outcome::Done(_)) {
-                continue;
-            }
+        for (element, queue, exit) in self.stays() {
+            let (push, until) = (&self.calls[element], exit.returned);
             let is_neglected = |call: &Call| {
-                let since = call.called.max(push.returned).max(healthy);
+                // A pipelined pop begins when the pop before it has ended.
+                let began = call.after.map_or(call.called, |before| self.calls[before].returned);
+                let since = began.max(push.returned).max(healthy);
                 takes_from(&call.action, queue) && call.returned.min(until) > self.wakeup_deadline(since)
             };
             if let Some((number, call)) = long_waits.iter().find(|(_, call)| is_neglected(call)) {
                 let (command, outcome) = (describe(*number, call), &call.outcome);
                 return Err(format!("{command} wasn't woken for element {element}, and got {outcome:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no pop times out promptly although one element was in its queue all the time.
+    fn check_nils(&self) -> Result<(), String> {
+        let is_prompt_nil = |call: &Call| {
+            matches!((&call.action, &call.outcome), (QueueAction::Pop { .. }, Outcome::Done(Reply::Nil)))
+                && call.returned - call.called < PROMPT_NIL_MAX
+        };
+        let nils = Vec::from_iter(self.calls.iter().enumerate().filter(|(_, call)| is_prompt_nil(call)));
+        for (element, queue, exit) in self.stays() {
+            let has_missed = |call: &Call| {
+                self.calls[element].returned < call.called
+                    && call.returned < exit.called
+                    && takes_from(&call.action, queue)
+                    && !self.may_have_been_requeued(element, call.returned)
+            };
+            if let Some((number, call)) = nils.iter().find(|(_, call)| has_missed(call)) {
+                return Err(format!("{} timed out beside element {element}", describe(*number, call)));
             }
         }
         Ok(())
@@ -161,8 +187,9 @@ impl Checker<'_> {
         self.history.split_times.iter().copied().fold(since, restart) + WAKEUP_MAX
     }
 
-    /// Each element that a pop or a final read returned, with its queue and the time of that reply.
-    fn stays(&self) -> Vec<(usize, QueueIndex, u64)> {
+    /// Each acknowledged element that a pop or a final read found in the queue that it was pushed to, with
+    /// that queue and that command.
+    fn stays(&self) -> Vec<(usize, QueueIndex, &Call)> {
         let mut stays = Vec::new();
         for call in self.calls {
             let Outcome::Done(Reply::Values(values)) = &call.outcome else { continue };
@@ -172,8 +199,12 @@ impl Checker<'_> {
                 _ => continue,
             };
             let elements = names.iter().flatten().map(|name| self.pushed_element(name, u64::MAX, ""));
-            stays.extend(elements.filter_map(|element| Some((element.ok()?, queue?, call.returned))));
+            stays.extend(elements.filter_map(|element| Some((element.ok()?, queue?, call))));
         }
+        stays.retain(|(element, queue, _)| {
+            let push = &self.calls[*element];
+            push.action == QueueAction::Push(*queue) && matches!(push.outcome, Outcome::Done(_))
+        });
         stays
     }
 

@@ -1,6 +1,7 @@
 //! Queues with blocking pops. One queue has one producer and one consumer, and its order is checked. Two more
 //! are shared by a producer, two consumers and a mover. The last two get rare bursts, for which several
-//! consumers wait. Some blocked clients disconnect, mostly just as an element arrives.
+//! consumers wait. Some blocked clients disconnect, mostly just as an element arrives. Some consumers
+//! send several pops at once.
 
 use super::pool::{Handled, PoolWorkload, Submission};
 use super::{MILLI, codec, finish, operation};
@@ -75,7 +76,7 @@ impl Queues {
             seconds = "1";
         }
         let millis = (seconds.parse::<f64>().unwrap_or(0.0) * 1_000.0) as u64;
-        out.block_time = millis * MILLI;
+        out.block_time = out.block_time.max(millis * MILLI);
         if flaky && (millis == 0 || out.rng.chance(1, 6)) {
             out.timeout = Some(out.rng.between(50, 2_500) * MILLI);
         }
@@ -107,8 +108,9 @@ impl Queues {
             args.push(seconds.as_bytes().to_vec());
         }
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        let after = out.commands.last().copied();
         out.push(history.queues.calls.len(), &args);
-        history.queues.calls.push(operation(worker, action, now));
+        history.queues.calls.push(Operation { after, ..operation(worker, action, now) });
     }
 }
 
@@ -135,7 +137,10 @@ impl PoolWorkload for Queues {
             }
             ORDERED_CONSUMER => {
                 out.think_time = out.rng.below(20) * MILLI;
-                self.block(worker, QueueAction::Pop { queues: vec![ORDERED], left: true }, now, history, out);
+                for _ in 0..if out.rng.chance(1, 4) { out.rng.between(2, 4) } else { 1 } {
+                    let pop = QueueAction::Pop { queues: vec![ORDERED], left: true };
+                    self.block(worker, pop, now, history, out);
+                }
             }
             BURST_PRODUCER => self.push_burst(now, history, out),
             _ if BURST_CONSUMERS.contains(&worker) => {
@@ -146,6 +151,15 @@ impl PoolWorkload for Queues {
             MOVER => {
                 out.think_time = out.rng.below(200) * MILLI;
                 self.block(worker, QueueAction::Move(SHARED[0], SHARED[1]), now, history, out);
+            }
+            _ if !self.cross_shard && out.rng.chance(1, 3) => {
+                // The pause lets elements gather, so that some pops of the pipeline find data.
+                out.think_time = out.rng.below(600) * MILLI;
+                for _ in 0..out.rng.between(2, 5) {
+                    let queues = vec![SHARED[out.rng.below(2) as usize]];
+                    let pop = QueueAction::Pop { queues, left: out.rng.chance(1, 2) };
+                    self.block(worker, pop, now, history, out);
+                }
             }
             _ => {
                 out.think_time = out.rng.below(40) * MILLI;

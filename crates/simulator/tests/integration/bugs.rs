@@ -299,6 +299,24 @@ fn consumer_that_is_never_woken_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn empty_pop_answered_from_a_stale_replica_is_detected() {
+    PROBE_NOT_SENT.assert_detected_as(|violation| violation.text.contains("timed out beside"));
+}
+
+#[test]
+#[ignore = "second tier"]
+fn consumer_that_an_early_wakeup_leaves_out_is_detected() {
+    ONLY_EARLY_WAKEUPS.assert_detected_as(|violation| violation.text.contains("wasn't woken"));
+}
+
+#[test]
+#[ignore = "second tier"]
+fn pop_that_passes_a_blocked_pop_is_detected() {
+    EMPTY_POP_PASSED.assert_detected_as(|violation| violation.checker == "queues");
+}
+
+#[test]
+#[ignore = "second tier"]
 fn exec_ignoring_watch_is_detected() {
     EXEC_IGNORES_WATCH.assert_detected();
 }

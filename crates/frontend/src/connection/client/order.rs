@@ -17,7 +17,7 @@ use base::GroupId;
 /// The batch in which a connection's commands are in flight together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Batch {
-    /// One pipeline transaction, or a single command.
+    /// One pipeline transaction, one run of blocking pops, or a single command.
     Pipeline,
     /// Reads on one shard.
     Reads(GroupId),

@@ -128,3 +128,29 @@ fn client_that_waits_beside_an_element_is_detected() {
         assert_violation(&with_split(at), "wasn't woken");
     }
 }
+
+#[test]
+fn pipelined_pop_waits_only_once_its_predecessor_has_ended() {
+    let nil = |queue, returned| {
+        call(
+            QueueAction::Pop { queues: vec![queue], left: true },
+            200 * S,
+            returned,
+            Outcome::Done(Reply::Nil),
+        )
+    };
+    let calls = |after| vec![push(1, 201 * S), nil(2, 203 * S), Operation { after, ..nil(1, 204 * S) }];
+    assert_passes(&history(calls(Some(1)), &["0"]));
+    assert_violation(&history(calls(None), &["0"]), "wasn't woken");
+}
+
+#[test]
+fn prompt_timeout_beside_an_element_is_detected() {
+    let nil = || pop(1, 5 * S, Outcome::Done(Reply::Nil));
+    assert_violation(&history(vec![push(1, 0), nil()], &["0"]), "timed out beside");
+    assert_violation(&history(vec![push(1, 0), nil(), got(1, 7 * S, "0")], &[]), "timed out beside");
+    assert_passes(&history(vec![push(1, 0), nil(), got(1, 6 * S, "0")], &[]));
+    assert_passes(&history(vec![push(1, 5 * S), nil()], &["0"]));
+    assert_passes(&history(vec![push(2, 0), nil(), got(2, 7 * S, "0")], &[]));
+    assert_passes(&history(vec![push(1, 0), pop(1, S, Outcome::Unknown), nil()], &["0"]));
+}

@@ -465,6 +465,26 @@ pub const CLAIMS_LEAK: Case = Case {
     workloads: WorkloadSet { queues: true, cross_shard_queues: true, ..BASE_ONLY },
 };
 
+pub const PROBE_NOT_SENT: Case = Case {
+    faults: Scripted(scripts::isolate_each_host_for_long),
+    bug: |settings| settings.config.bugs.waits.probe_trusts_own_replica = true,
+    workloads: WorkloadSet { queues: true, ..BASE_ONLY },
+};
+
+pub const ONLY_EARLY_WAKEUPS: Case = Case {
+    faults: Scripted(scripts::no_faults),
+    bug: |settings| (settings.hosts, settings.config.bugs.waits.early_wakeup_is_final) = (1, true),
+    workloads: WorkloadSet { queues: true, cross_shard_queues: true, ..BASE_ONLY },
+};
+
+pub const EMPTY_POP_PASSED: Case = Case {
+    bug: |settings| {
+        settings.config.bugs.waits.run_passes_empty_pop = true;
+        settings.config.pipeline_order = node::api::PipelineOrder::Connection;
+    },
+    ..NOT_REQUEUED
+};
+
 pub const EXEC_IGNORES_WATCH: Case = Case {
     faults: Random(Style::Mixed),
     bug: |settings| settings.config.bugs.exec_ignores_watch = true,
@@ -921,6 +941,9 @@ pub const ALL: &[(&str, Case)] = &[
     ("abandoned-pop", ABANDONED_POP),
     ("wakeup-runs-twice", WAKEUP_RUNS_TWICE),
     ("claims-leak", CLAIMS_LEAK),
+    ("probe-not-sent", PROBE_NOT_SENT),
+    ("only-early-wakeups", ONLY_EARLY_WAKEUPS),
+    ("empty-pop-passed", EMPTY_POP_PASSED),
     ("exec-ignores-watch", EXEC_IGNORES_WATCH),
     ("abort-not-undone", ABORT_NOT_UNDONE),
     ("locks-ignored", LOCKS_IGNORED),

@@ -55,12 +55,13 @@ mod waiting;
 /// The blocked commands of this node's clients.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
-    commands: OrdMap<u64, BlockedCommand>,
+    /// The commands are boxed, because the map moves its entries at each insertion and removal.
+    commands: OrdMap<u64, Box<BlockedCommand>>,
     by_client: OrdMap<ClientId, u64>,
     /// The popped elements that are being put back. Their ids come from the same counter as in `commands`.
     requeues: OrdMap<u64, Requeue>,
     /// The commands that timed out most recently, for wake-ups that were already in flight.
-    timed_out: VecDeque<(u64, BlockedCommand)>,
+    timed_out: VecDeque<(u64, Box<BlockedCommand>)>,
     /// The commands that each tick visits: those with an attempt in flight, or without a registration.
     busy: OrdSet<u64>,
     /// The commands that are retried periodically: the next time, and the interval.
@@ -178,7 +179,7 @@ impl BlockedClients {
             || busy.any(|command| command.attempt_since.is_some() && command.spec.is_write())
     }
 
-    fn remove(&mut self, id: u64) -> Option<BlockedCommand> {
+    fn remove(&mut self, id: u64) -> Option<Box<BlockedCommand>> {
         self.busy.remove(&id);
         self.periodic.remove(&id);
         self.commands.remove(&id)
@@ -281,7 +282,7 @@ impl Blocking<'_> {
         };
         self.env.alias_trace(TraceKey::Client(ticket.client()), TraceKey::Blocked(id));
         self.blocked.by_client.insert(ticket.client(), id);
-        self.blocked.commands.insert(id, command);
+        self.blocked.commands.insert(id, Box::new(command));
         let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
         self.blocked.periodic.extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
         match (cross_shard, groups) {
@@ -316,7 +317,7 @@ impl Blocking<'_> {
         blocked.busy.insert(id);
         let waiter = Waiter::Blocked { id, client: command.ticket.client(), since: now, writes: false };
         let token = WaitToken { session: self.env.session(), id };
-        let (&BlockedCommand { spec, database, protocol, .. }, owned) = (&*command, command.args.clone());
+        let (&BlockedCommand { spec, database, protocol, .. }, owned) = (&**command, command.args.clone());
         let (epoch, dialect, args) = (self.raft.mapping_epoch(database), self.env.dialect(), args_of(&owned));
         let invocation = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
         let io = &mut Io::new(self.env, self.connections);
@@ -578,7 +579,7 @@ impl Blocking<'_> {
     /// Ends a client's blocked command with `reply`, or with its timeout reply if `reply` is `None`.
     pub(crate) fn unblock(&mut self, client: ClientId, reply: Option<Bytes>) {
         let Some(id) = self.blocked.by_client.get(&client).copied() else { return };
-        let reply = reply.or_else(|| self.blocked.commands.get(&id).map(BlockedCommand::timeout_reply));
+        let reply = reply.or_else(|| self.blocked.commands.get(&id).map(|it| it.timeout_reply()));
         self.finish_after_attempt(id, reply.unwrap_or_default());
     }
 

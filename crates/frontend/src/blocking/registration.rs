@@ -72,7 +72,7 @@ impl Blocking<'_> {
     /// and so their order.
     pub(crate) fn regroup(&mut self) {
         let view = self.raft.view();
-        let regrouped = |(id, command): (&u64, &BlockedCommand)| {
+        let regrouped = |id: u64, command: &BlockedCommand| {
             let args = args_of(&command.args);
             let groups_of = |keys: &[&[u8]]| {
                 OrdSet::from_iter(keys.iter().map(|key| view.group_of(command.database, key)))
@@ -80,13 +80,14 @@ impl Blocking<'_> {
             let groups = Vec::from_iter(groups_of(&awaited_keys(command.spec, &args)));
             let cross_shard = groups_of(&command.spec.keys(&args)).len() > 1;
             (groups != command.groups || cross_shard != command.cross_shard).then_some((
-                *id,
+                id,
                 groups,
                 cross_shard,
             ))
         };
         let waiting = self.blocked.commands.iter().filter(|(_, command)| !command.abandoned);
-        for (id, groups, cross_shard) in waiting.filter_map(regrouped).collect::<Vec<_>>() {
+        let moved = Vec::from_iter(waiting.filter_map(|(id, command)| regrouped(*id, command)));
+        for (id, groups, cross_shard) in moved {
             base::mark!("blocked_command_regrouped");
             self.deregister(id);
             let Some(command) = self.blocked.commands.get_mut(&id) else { continue };

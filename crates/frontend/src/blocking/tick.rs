@@ -125,7 +125,7 @@ impl Blocking<'_> {
 
     /// Ends a command with its nil reply.
     pub(super) fn time_out(&mut self, id: u64) {
-        let Some(nil) = self.blocked.commands.get(&id).map(BlockedCommand::timeout_reply) else {
+        let Some(nil) = self.blocked.commands.get(&id).map(|it| it.timeout_reply()) else {
             return;
         };
         self.reply_to_client(id, &nil);

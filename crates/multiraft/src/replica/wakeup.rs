@@ -195,10 +195,8 @@ impl Wakeups<'_> {
         for key in open.pushes.keys() {
             let Some(db) = view(self.machine, key.0) else { return };
             let pushed: u64 = self.proposals.batches().filter_map(|batch| batch.pushes.get(key)).sum();
-            let elements = |condition: &WaitCondition| match condition {
-                WaitCondition::KeyExists => available(&db, &key.1, condition) + pushed,
-                _ => 0,
-            };
+            let elements =
+                |condition: &WaitCondition| available(&db, &key.1, condition).saturating_add(pushed);
             let tokens = self.wait_queue.wake_consumers_of(Some(session), key, elements, now);
             woken.extend(tokens.iter().map(|token| token.id));
         }
@@ -468,7 +466,7 @@ fn pushed_count(command: &Invocation<'_>) -> Option<usize> {
     match command.spec.id {
         id::LPUSH | id::RPUSH => Some(command.args.len() - 2),
         // The options of ZADD and its existing members make any higher count a guess.
-        id::ZADD => Some(1),
+        id::ZADD | id::XADD => Some(1),
         _ => None,
     }
 }

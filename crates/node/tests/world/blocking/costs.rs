@@ -276,6 +276,23 @@ fn on_a_single_node_pushes_and_their_pops_share_one_entry() {
 }
 
 #[test]
+fn on_a_single_node_a_stream_entry_and_its_group_reads_share_one_entry() {
+    let mut world = settled(1);
+    let producer = world.connect(1);
+    let workers = ["g", "h", "g"].map(|group| {
+        world.call(producer, &format!("XGROUP CREATE s {group} $ MKSTREAM"));
+        block_workers(&mut world, 1, &[1], &format!("XREADGROUP GROUP {group} c BLOCK 0 STREAMS s >"))[0]
+    });
+    // The first workers of both groups find nothing, and keep their places.
+    assert!(world.call(producer, "XADD s 0-0 f none").starts_with("-ERR"));
+    world.run_for(Duration::from_millis(10));
+    let before = proposals(&world);
+    world.call(producer, "XADD s 1-1 f job");
+    assert_eq!(workers.map(|worker| take_jobs(&mut world, worker).concat()), ["job", "job", ""]);
+    assert_eq!(proposals(&world), before + 1);
+}
+
+#[test]
 fn deposed_leader_does_not_let_a_pop_time_out_on_its_stale_state() {
     let mut world = settled(3);
     let key = world.key_led_by(1);

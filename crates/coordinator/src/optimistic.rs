@@ -279,6 +279,7 @@ impl Coordinator {
             keys_max: usize::MAX,
             allowance: raft.memory().fit_to_resident(env, raft.memory().least_allowance(env)),
             reads_ahead: true,
+            reads_in_place: false,
             predicts_sequences: raft.has_value_caches(),
             can_ask: true,
             records_bits: is_available(database),

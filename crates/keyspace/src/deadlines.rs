@@ -21,6 +21,8 @@ const POSITION_BYTES: usize = size_of::<Position>();
 pub(crate) struct Deadlines {
     /// A multiset: keys with the same deadline and position have one element each.
     blocks: BlockTree<DeadlineBlock>,
+    /// Whether the index stays empty; see `Keyspace::disable_expiry_index`.
+    pub(crate) is_disabled: bool,
 }
 
 /// A key's expiry time and position.
@@ -47,7 +49,7 @@ impl Deadlines {
     /// Adds the deadline, if any, of a key at `position`.
     #[inline]
     pub(crate) fn add(&mut self, at: Option<UnixMillis>, position: Position) {
-        let Some(at) = at else { return };
+        let Some(at) = at.filter(|_| !self.is_disabled) else { return };
         match self.blocks.len() {
             0 => self.blocks.push(DeadlineBlock::new(&[(at, position)])),
             _ => self.blocks.edit((at, position), |block| block.insert((at, position))),
@@ -57,7 +59,7 @@ impl Deadlines {
     /// Removes the deadline, if any, of a key at `position`.
     #[inline]
     pub(crate) fn remove(&mut self, at: Option<UnixMillis>, position: Position) {
-        let Some(at) = at else { return };
+        let Some(at) = at.filter(|_| !self.is_disabled) else { return };
         let mut is_known = false;
         self.blocks.edit((at, position), |block| {
             is_known = block.remove((at, position));
@@ -117,7 +119,7 @@ impl Deadlines {
         let of = |deadlines: Vec<Deadline>| {
             let mut blocks = BlockTree::default();
             deadlines.chunks(BLOCK_LEN_MAX).for_each(|chunk| blocks.push(DeadlineBlock::new(chunk)));
-            Self { blocks }
+            Self { blocks, is_disabled: false }
         };
         let (lower, upper) = self.iter().partition(|(_, position)| position.slot() < at);
         *self = of(lower);

@@ -64,6 +64,8 @@ pub struct Keyspace {
     pub(crate) absent: AbsentKeys,
     /// Whether anything has changed since the last `take_dirty`.
     pub(crate) dirty: bool,
+    /// See [`Keyspace::disable_expiry_index`].
+    indexes_expiry: bool,
     /// Set if values may leave memory.
     pub(crate) cache: Option<Box<ValueCache>>,
     /// Lists of which only some parts are loaded.
@@ -107,6 +109,12 @@ impl Keyspace {
         Self::with_placement(Placement::in_one_slot(hash_key))
     }
 
+    /// Spares an empty keyspace the index of its keys' deadlines. Such a keyspace must be used at one time
+    /// only, so that none of its keys expires.
+    pub fn disable_expiry_index(&mut self) {
+        self.indexes_expiry = false;
+    }
+
     /// The secret key under which entries are ordered.
     pub fn hash_key(&self) -> [u64; 2] {
         self.placement.hash_key()
@@ -116,6 +124,7 @@ impl Keyspace {
         Self {
             usage: Usage::new(placement.hash_key()[0]),
             evicted: 0,
+            indexes_expiry: true,
             placement,
             stores: Vec::new(),
             revision: Revision::NONE,
@@ -461,6 +470,7 @@ impl Keyspace {
             Ok(index) => index,
             Err(index) => {
                 self.stores.insert(index, Store::new(id, self.cache.is_some()));
+                self.stores[index].deadlines.is_disabled = !self.indexes_expiry;
                 index
             }
         }

@@ -103,14 +103,14 @@ impl View<'_> {
 
     /// Like `View::put_value`, for a shared value. Members keep their order, so both keyspaces must have the
     /// same secret key.
-    pub fn put_shared(&mut self, key: &[u8], value: SharedValue, expires_at: Option<UnixMillis>) {
-        match value.0 {
+    pub fn put_shared(&mut self, key: &[u8], value: &SharedValue, expires_at: Option<UnixMillis>) {
+        match &value.0 {
             Repr::String(value) => {
-                self.put_string(key, &value, expires_at.map_or(Expiry::Clear, Expiry::At));
+                self.put_string(key, value, expires_at.map_or(Expiry::Clear, Expiry::At));
             }
             Repr::Collection(collection) => {
                 let (position, mut change) = self.change(key);
-                change.put_collection(position, key, collection, expires_at);
+                change.put_collection(position, key, collection.clone(), expires_at);
                 self.record_value(key);
             }
         }

@@ -9,12 +9,12 @@ use base::{DatabaseId, GroupId, UnixMillis};
 use catalog::view::CatalogView;
 use env::request::Waiter;
 use env::{Env, Io};
+use shard::StateMachine;
 use shard::lock_set::DatabaseKey;
 use shard::op::{FetchKey, FetchLevel, Op};
-use shard::prefetch::{TRANSACTION_KEYS_MAX, prefetch_all};
+use shard::prefetch::prefetch_all;
 use shard::workspace::needs;
-use shard::workspace::read_set::FetchedKey;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 
 /// The conditions under which this node peeks at the moment.
@@ -46,12 +46,20 @@ impl Policy {
 }
 
 impl needs::Replicas for LentReplicas {
-    fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
-        let mut replicas = self.replicas.borrow_mut();
-        let replica = replicas.get_mut(group).filter(|replica| self.policy.allows(replica))?;
-        self.has_read_follower.set(self.has_read_follower.get() || !replica.is_serving());
-        replica.machine.set_clock(self.policy.wall?);
-        replica.machine.peek(wanted, now)
+    fn machine(&self, group: GroupId) -> Option<RefMut<'_, StateMachine>> {
+        let machine = RefMut::filter_map(self.replicas.borrow_mut(), |replicas| {
+            let replica = replicas.get_mut(group).filter(|replica| self.policy.allows(replica))?;
+            self.has_read_follower.set(self.has_read_follower.get() || !replica.is_serving());
+            replica.machine.set_clock(self.policy.wall?);
+            Some(&mut replica.machine)
+        });
+        machine.ok()
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = (GroupId, DatabaseId, &[u8])>) {
+        let replicas = self.replicas.borrow();
+        let keyspace_of = |group| replicas.get(group)?.machine.keyspace();
+        prefetch_all(keys.map(|(group, database, key)| keyspace_of(group)?.prefetch(database, key)));
     }
 }
 
@@ -68,13 +76,6 @@ impl MultiRaft {
     pub fn peeker(&mut self) -> Peeker<'_> {
         let Self { replicas, shared, view, .. } = self;
         Peeker { replicas, shared, view }
-    }
-
-    /// Prefetches the keys that scripts are about to read into the CPU cache.
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = (DatabaseId, &'a [u8])>) {
-        prefetch_all(keys.take(TRANSACTION_KEYS_MAX).map(|(database, key)| {
-            self.replica(self.view.group_of(database, key))?.machine.keyspace()?.prefetch(database, key)
-        }));
     }
 }
 

@@ -142,7 +142,10 @@ impl SlotMap {
     /// The group that owns the slot of `key`.
     #[inline]
     pub fn group_of_key(&self, key: &[u8]) -> GroupId {
-        self.group_of(slot_of(key))
+        match *self.ranges {
+            [(_, only)] => only,
+            _ => self.group_of(slot_of(key)),
+        }
     }
 
     /// The maximal contiguous ranges with a single owner, in slot order.

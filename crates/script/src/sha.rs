@@ -18,12 +18,11 @@ impl Sha {
         if digits.len() != 40 {
             return None;
         }
-        let mut sha = [0; 20];
-        for (byte, pair) in sha.iter_mut().zip(digits.as_chunks::<2>().0) {
-            let digit = |digit: u8| char::from(digit).to_digit(16);
-            *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
-        }
-        Some(Self(sha))
+        // Every EVALSHA pays for these loops, which have no early exit so that they are vectorized.
+        let is_valid = digits.iter().fold(true, |is_valid, digit| is_valid & digit.is_ascii_hexdigit());
+        let value = |digit: u8| (digit & 0xf) + 9 * (digit >> 6);
+        let pairs = digits.as_chunks::<2>().0;
+        is_valid.then(|| Self(std::array::from_fn(|at| value(pairs[at][0]) << 4 | value(pairs[at][1]))))
     }
 }
 

@@ -8,7 +8,8 @@
 //! Before a command runs, `load` gets the command's keys from this node's replicas. If a key is still
 //! lacking, the command halts with `Halt::Missing`, and may run again once the key is supplied. A command on
 //! a large value of another node is sent to that node (`remote`, `evaluate`). KEYS, SCAN and DBSIZE are sent
-//! to the shards' leaders (`listing`). `flush` empties a database.
+//! to the shards' leaders (`listing`). `flush` empties a database. A script's read of a local replica loads
+//! nothing (`in_place`).
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
@@ -40,6 +41,7 @@ pub(crate) mod apply;
 mod evaluate;
 mod fields;
 mod flush;
+mod in_place;
 mod invocation;
 mod keys;
 mod listing;
@@ -143,6 +145,8 @@ pub struct Layout {
     pub allowance: Option<Allowance>,
     /// Whether the workspace also fetches values that only later commands may need.
     pub reads_ahead: bool,
+    /// Whether a script's read-only commands may run directly on the local replicas, in the first execution.
+    pub reads_in_place: bool,
     /// Whether the workspace also fetches ahead in a sequence of numbered keys. A wrong guess may wait for a
     /// lock or for a shard's leader, so this pays only where values may be cold.
     pub predicts_sequences: bool,
@@ -177,6 +181,8 @@ impl ExecutionState {
         keyspace.set_encodings(layout.encodings);
         // LRU/LFU data is kept by the shards.
         keyspace.hide_usage(true);
+        // An execution has one time, at which none of its keys has expired.
+        keyspace.disable_expiry_index();
         // Applying a mutation emits the event `new`, so none may be dropped while that is enabled.
         let compacts = !layout.event_classes.has(EventClass::New);
         let writes = WriteLog::new(compacts, layout.allowance.map_or(usize::MAX, request_bytes_max));
@@ -245,14 +251,14 @@ impl Workspace {
         })
     }
 
-    /// The number of loaded keys.
+    /// The number of keys that are loaded or were read in place.
     pub fn key_count(&self) -> usize {
         self.keys.len()
     }
 
-    /// Whether a key is loaded.
+    /// Whether a key is loaded or was read in place.
     pub fn has_key(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.keys.get(database, key).is_some()
+        self.keys.get_any(database, key).is_some()
     }
 
     /// The keys that the execution has accessed, each with the level at which another attempt should fetch
@@ -262,7 +268,7 @@ impl Workspace {
             let FetchedKey { database, key, content, .. } = &loaded.fetched;
             let is_metadata =
                 |content: &read_set::Content| content.value.is_none() && content.withheld_bytes.is_none();
-            let level = if content.as_ref().is_some_and(is_metadata) {
+            let level = if !loaded.is_in_place && content.as_ref().is_some_and(is_metadata) {
                 FetchLevel::Metadata
             } else {
                 FetchLevel::SmallValue(self.layout.small_bytes_max)
@@ -329,6 +335,12 @@ impl Workspace {
         }
         let mut named = named_keys(invocation, self.layout.small_bytes_max);
         named.retain(|key| !self.execution.writes.has_flushed(key.database));
+        if let Some(replicas) = replicas
+            && self.read_in_place(invocation, &named, replicas, out)?
+        {
+            self.execution.commands += 1;
+            return self.check_request_size(0);
+        }
         // Loading a value counts as a use of its key for eviction, but EXISTS or TTL must not count as a use.
         let is_use = self.in_script || !spec.is_readonly() || spec.touches_on_read() || spec.id == id::TOUCH;
         if !is_use || !self.layout.reads_ahead {
@@ -341,7 +353,7 @@ impl Workspace {
         if replicas.is_some() && self.walks_far(invocation, &named) {
             return Err(Halt::TooLong);
         }
-        let seed = seed_of(self.seed, self.execution.commands + 1);
+        let seed = self.next_seed();
         if !has_values && named.iter().any(|key| self.is_withheld(key)) {
             self.run_remotely(invocation, &named, has_waited, seed, out)?;
         } else {
@@ -364,6 +376,20 @@ impl Workspace {
             )));
         }
         Ok(())
+    }
+
+    /// The seed of the next command's random choices.
+    fn next_seed(&self) -> u64 {
+        seed_of(self.seed, self.execution.commands + 1)
+    }
+
+    /// The memory account of the next command, under a memory cap.
+    fn open_account(&self) -> Option<Account> {
+        let account = self.layout.allowance.map(Account::new);
+        // The memory that earlier commands have added counts against this command's allowance too. This can't
+        // fail, because that growth was allowed before.
+        _ = Meter::of(&account).charge_growth(self.execution.grown_bytes);
+        account
     }
 
     /// Counts something besides a mutation that waits for the commit, such as a published message. Fails like
@@ -397,12 +423,7 @@ impl Workspace {
     ) -> Result<bool, Halt> {
         let Invocation { spec, database, .. } = *invocation;
         let (reply_at, writes_before) = (out.len(), self.execution.writes.count());
-        let grown_bytes = self.execution.grown_bytes;
-        let account = self.layout.allowance.map(Account::new);
-        let meter = Meter::of(&account);
-        // The memory that earlier commands have added counts against this command's allowance too. This can't
-        // fail, because that growth was allowed before.
-        _ = meter.charge_growth(grown_bytes);
+        let account = self.open_account();
         let mut db = RecordingView {
             view: self.execution.keyspace.database(database, self.execution.now),
             database,
@@ -417,7 +438,7 @@ impl Workspace {
         let mut context = command::Context {
             has_waited,
             in_script: self.in_script,
-            meter,
+            meter: Meter::of(&account),
             ..invocation.context(&mut db, seed, out)
         };
         let result = command::run(spec, &mut context);
@@ -426,11 +447,7 @@ impl Workspace {
         }
         let (missing_bytes, missing) = (db.missing_bytes.get(), db.missing.into_inner());
         if missing.is_empty() {
-            // An overdraft of memory ends the whole execution, which then has no effect. Any other error is
-            // already in the reply.
-            if let Err(error @ Error::Overdraft(_)) = result {
-                return Err(Halt::Failed(format!("-{error}\r\n").into()));
-            }
+            check_overdraft(result)?;
             self.execution.grown_bytes = account.map_or(0, |account| account.needed().growth_bytes);
             return Ok(true);
         }
@@ -597,6 +614,15 @@ pub fn write_set_too_large(bytes: usize, bytes_max: usize) -> Bytes {
     Bytes::from(format!(
         "-ERR not executed: what it does to one shard takes {bytes} bytes, and write-bytes-max is {bytes_max}\r\n"
     ))
+}
+
+/// Ends the whole execution, which then has no effect, if a command has exceeded its memory. Any other error
+/// of a command is already in its reply.
+fn check_overdraft(result: Result<(), Error>) -> Result<(), Halt> {
+    match result {
+        Err(error @ Error::Overdraft(_)) => Err(Halt::Failed(format!("-{error}\r\n").into())),
+        _ => Ok(()),
+    }
 }
 
 fn needs_whole_shard(spec: &command::Spec) -> Halt {

@@ -15,7 +15,6 @@ use env::trace::record::Kind;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
-use shard::prefetch::PREFETCH_MIN;
 use shard::scripting::execute::{BATCH_INSTRUCTIONS_MAX, Execution, Place};
 use shard::scripting::host::ScriptContext;
 use shard::scripting::step::StepResult;
@@ -101,9 +100,6 @@ impl Coordinator {
                     state: ExecutionStage::New { workspace, steps, context, pauses },
                 },
             );
-        }
-        if txn.steps.len() >= PREFETCH_MIN {
-            raft.prefetch(txn.steps.iter().filter_map(|it| Some((it.request.database, *it.keys().first()?))));
         }
         let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
         let (mut workspace, mut execution) = raft.peeker().lend_replicas(io.env, |replicas| {
@@ -240,7 +236,7 @@ impl Coordinator {
         let converges = |needs: &Needs| {
             txn.attempt.executions <= EXECUTIONS_MAX || !needs.keys.is_empty() && 2 * needs.keys.len() >= keys
         };
-        let (thread, needs) = match halt {
+        let (thread, mut needs) = match halt {
             Halt::Conflict => return self.handle_occ_conflict(io, raft, id),
             // An evaluation at another shard takes a round trip, which the rest of a batch shouldn't wait
             // for.
@@ -271,6 +267,9 @@ impl Coordinator {
                 return self.commit_occ(io, raft, id, Vec::new(), remainder);
             }
         };
+        if let Some(workspace) = txn.attempt.workspace.as_ref().filter(|_| thread != Thread::Engine) {
+            needs.merge(workspace.values_read_in_place());
+        }
         if let Some(txn) = self.occ.txns.get_mut(&id) {
             // Decoding a large value may have taken long.
             if std::mem::replace(&mut txn.thread, thread) != thread && txn.retries == 0 && !txn.has_script() {

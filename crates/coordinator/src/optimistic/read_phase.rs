@@ -108,6 +108,8 @@ impl Coordinator {
         (layout.small_bytes_max, layout.reads_ahead) = (small_bytes_max, txn.reads_ahead);
         layout.peeked_bytes_max = txn.peeked_bytes_max(raft);
         if !txn.is_page() {
+            // The limit on values that may be cold counts the values that are loaded.
+            layout.reads_in_place = layout.peeked_bytes_max.is_none();
             (layout.inline_bytes_max, layout.keys_max) =
                 (inline_bytes_max(io.env, raft), keys_max(io.env, raft));
         }

@@ -423,7 +423,7 @@ fn share_is_constant_time_and_independent() {
             .and_then(|entry| entry.value)
             .expect("it is there");
         assert!(shared.copied_bytes() < 3_000 && shared.memory_bytes() > 1_000_000);
-        elsewhere.database(ONE, NOW).put_shared(key, shared, None);
+        elsewhere.database(ONE, NOW).put_shared(key, &shared, None);
     }
     let nodes = visited();
     assert!(nodes < 50, "{nodes} nodes");
@@ -453,7 +453,7 @@ fn shared_value_omits_expired_fields() {
         assert_eq!(shared.to_rdb(), value);
         // The expired field doesn't reappear in a keyspace with an earlier time.
         let mut there = elsewhere.database(ONE, NOW);
-        there.put_shared(key, shared, Some(now));
+        there.put_shared(key, &shared, Some(now));
         assert_eq!((there.value(key), there.expires_at(key)), (Some(value), Some(Some(now))));
     }
     assert_eq!(

@@ -101,6 +101,7 @@ mod pending_state;
 mod pipelines;
 /// Pub/sub.
 mod pubsub;
+mod reads_in_place;
 mod rebuilds;
 /// The number of replicas, and the leaders' zone.
 mod replication_factor;

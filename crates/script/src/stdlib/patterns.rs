@@ -201,15 +201,23 @@ impl<'a> Matcher<'a> {
             self.step()?;
             count += 1;
         }
-        loop {
-            if let Some(found) = self.run(s + count, end + 1, depth)? {
+        // Backtracking only leads further away from the end of the text.
+        let shortest = if &self.pattern[end + 1..] == b"$" { count } else { 0 };
+        let literal = self.required_literal(end + 1);
+        for at in (s + shortest..=s + count).rev() {
+            if literal.is_some_and(|literal| self.text.get(at) != Some(&literal)) {
+                self.step()?;
+            } else if let Some(found) = self.run(at, end + 1, depth)? {
                 return Ok(Some(found));
             }
-            if count == 0 {
-                return Ok(None);
-            }
-            count -= 1;
         }
+        Ok(None)
+    }
+
+    /// The byte with which every match of the pattern from `p` on begins, if the pattern has a literal there.
+    fn required_literal(&self, p: usize) -> Option<u8> {
+        let is_optional = matches!(self.at(p + 1), Some(b'?' | b'*' | b'-'));
+        self.at(p).filter(|byte| !is_optional && !b"()$%[.".contains(byte))
     }
 
     /// Lazy repetition (`-`): matches as few as possible.
@@ -316,6 +324,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Whether a byte is in the set from the `[` at `p` to the `]` at `end`.
+    #[inline(always)]
     fn in_set(&self, byte: u8, p: usize, end: usize) -> bool {
         self.add_steps((end - p) / SET_BYTES_PER_STEP);
         let mut at = p + 1;

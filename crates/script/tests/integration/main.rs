@@ -503,6 +503,18 @@ proptest::proptest! {
     }
 
     #[test]
+    fn shortcuts_of_backtracking_find_the_same_match(text in "[ab,]{0,12}", front in "(a|\\.|\\[\\^,\\])[*+]", back in "[ab?*+-]{0,2}") {
+        // A set of one byte, and a position capture before `$`, take no shortcut.
+        let script = "local function find(pattern) return table.concat({string.find(ARGV[1], pattern)}, ' ', 1, \
+                      string.find(ARGV[1], pattern) and 2 or 0) end \
+                      return {find(ARGV[2] .. 'b' .. ARGV[3]) == find(ARGV[2] .. '[b]' .. ARGV[3]), \
+                      find(ARGV[2] .. '$') == find(ARGV[2] .. '()$')}";
+        let request = Call { arguments: vec![text.into(), front.into(), back.into()], ..call() };
+        let (outcome, _) = Interpreter::new().eval(&source(script), &request, StringHost::default());
+        proptest::prop_assert_eq!(outcome, Outcome::Replied(b"*2\r\n:1\r\n:1\r\n".to_vec()));
+    }
+
+    #[test]
     fn arbitrary_pattern_gets_a_reply(text in "[ab().%*+?^$-]{0,12}", pattern in "[ab().%*+?^$\\[\\]-]{0,8}") {
         let request = Call { arguments: vec![text.into(), pattern.into()], ..call() };
         let script = b"return {pcall(string.find, ARGV[1], ARGV[2]), pcall(string.gsub, ARGV[1], ARGV[2], '%1')}";

@@ -10,6 +10,7 @@ use super::step::{Script, Step, StepKind, StepResult};
 use crate::lock_set::BATCH_REPLIES_BYTES_MAX;
 use crate::nil::is_nil;
 use crate::op::Invocation;
+use crate::prefetch::{PREFETCH_MIN, TRANSACTION_KEYS_MAX};
 use crate::state_machine::push_args;
 use crate::workspace::needs::{Needs, Replicas, Supplies};
 use crate::workspace::{Halt, OwnedInvocation, Workspace};
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use command::id;
 use coroutine::Yielder;
 use script::{Limits, Outcome, StopReason};
+use smallvec::SmallVec;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,6 +39,9 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// A batch takes no further step once it has copied this much from the local replicas, because the batch
 /// keeps the copies until it ends.
 const BATCH_COPIED_BYTES_MAX: u64 = 4 << 20;
+
+/// About this many keys of the next steps are prefetched together.
+const PREFETCHED_KEYS: usize = 32;
 
 /// Where steps run, which determines how the steps get the keys that aren't loaded.
 #[derive(Clone, Debug)]
@@ -91,7 +96,12 @@ impl ScriptRunner {
         // The results and mutations of the requests that have ended.
         let (mut whole_results, mut whole_writes) = (0, 0);
         let bytes_before = workspace.bytes();
-        for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
+        let mut prefetched = 0;
+        for nth in 0..steps.len() {
+            if nth == prefetched {
+                prefetched += place.prefetch(&workspace, &steps[nth..]);
+            }
+            let Step { request, kind, continues } = &mut steps[nth];
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
                 || is_large(context, reply_bytes, workspace.write_bytes(), workspace.bytes() - bytes_before);
             let ends_batch = context.is_batch && is_full && execution.results.len() == whole_results;
@@ -279,6 +289,26 @@ impl Place {
             Place::Engine(replicas) => Some(&**replicas),
             Place::Worker | Place::Coroutine(..) => None,
         }
+    }
+
+    /// Prefetches the named keys of the first steps from the local replicas. Returns the number of steps that
+    /// need no further prefetch, at least one.
+    fn prefetch(&self, workspace: &Workspace, steps: &[Step]) -> usize {
+        let Some(replicas) = self.replicas() else { return steps.len() };
+        let mut keys = SmallVec::<_, PREFETCHED_KEYS>::new();
+        let mut count = 0;
+        for step in steps.iter().take(PREFETCHED_KEYS) {
+            let own = step.keys().into_iter().take(TRANSACTION_KEYS_MAX);
+            keys.extend(own.map(|key| (workspace.slots().group_of_key(key), step.request.database, key)));
+            count += 1;
+            if keys.len() >= PREFETCHED_KEYS {
+                break;
+            }
+        }
+        if keys.len() >= PREFETCH_MIN {
+            replicas.prefetch(&mut keys.into_iter());
+        }
+        count
     }
 
     /// Repeats `run` until no key or answer is missing. A coroutine pauses for its needs, which `widen` may

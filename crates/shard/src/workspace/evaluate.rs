@@ -109,6 +109,7 @@ impl StateMachine {
             keys_max: usize::MAX,
             allowance,
             reads_ahead: true,
+            reads_in_place: false,
             predicts_sequences: false,
             can_ask: false,
             records_bits: false,

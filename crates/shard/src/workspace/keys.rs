@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 use siphasher::sip::SipHasher13;
 use std::cell::Cell;
 
-/// The loaded keys, in the order in which they came.
+/// The keys that are loaded or were read in place, in the order in which they came.
 #[derive(Debug)]
 pub(super) struct KeyTable {
     keys: Vec<LoadedKey>,
@@ -27,6 +27,8 @@ pub(super) struct LoadedKey {
     pub(super) fetched: FetchedKey,
     /// Whether the key was never fetched, and is only assumed to be absent.
     pub(super) is_guess: bool,
+    /// Whether the key was only read in place, so that the keyspace holds nothing of the key.
+    pub(super) is_in_place: bool,
     /// Whether a command has accessed the key, so that its version must be validated.
     pub(super) is_touched: Cell<bool>,
     /// Whether the keyspace holds only a placeholder of the right type and expiry.
@@ -48,6 +50,7 @@ impl LoadedKey {
         let content = fetched.content.as_ref();
         Self {
             is_guess: false,
+            is_in_place: false,
             is_touched: Cell::new(false),
             is_placeholder: Cell::new(content.is_some_and(|content| content.value.is_none())),
             has_diverged: false,
@@ -56,6 +59,11 @@ impl LoadedKey {
             fields: None,
             fetched,
         }
+    }
+
+    /// A key that a command has read in place.
+    pub(super) fn in_place(fetched: FetchedKey) -> Self {
+        Self { is_in_place: true, is_touched: Cell::new(true), ..Self::new(fetched) }
     }
 }
 
@@ -80,12 +88,18 @@ impl KeyTable {
         (hash, found.map(|(_, at)| *at))
     }
 
-    pub(super) fn get(&self, database: DatabaseId, key: &[u8]) -> Option<&LoadedKey> {
+    /// A key's entry, even if the key was only read in place.
+    pub(super) fn get_any(&self, database: DatabaseId, key: &[u8]) -> Option<&LoadedKey> {
         self.find(database, key).1.map(|at| &self.keys[at])
     }
 
+    /// A key's entry, if the key is loaded.
+    pub(super) fn get(&self, database: DatabaseId, key: &[u8]) -> Option<&LoadedKey> {
+        self.get_any(database, key).filter(|loaded| !loaded.is_in_place)
+    }
+
     pub(super) fn get_mut(&mut self, database: DatabaseId, key: &[u8]) -> Option<&mut LoadedKey> {
-        self.find(database, key).1.map(|at| &mut self.keys[at])
+        self.find(database, key).1.map(|at| &mut self.keys[at]).filter(|loaded| !loaded.is_in_place)
     }
 
     /// Adds a key, or replaces its entry.
@@ -112,16 +126,16 @@ impl KeyTable {
         self.keys.iter()
     }
 
-    /// The keys of one database.
+    /// The loaded keys of one database.
     pub(super) fn of(&self, database: DatabaseId) -> impl Iterator<Item = &LoadedKey> {
-        self.keys.iter().filter(move |loaded| loaded.fetched.database == database)
+        self.keys.iter().filter(move |loaded| !loaded.is_in_place && loaded.fetched.database == database)
     }
 
-    /// Removes all keys, and returns the keys that were fetched rather than guessed.
+    /// Removes all keys, and returns the keys that were loaded, and neither guessed nor read in place.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = FetchedKey> + use<> {
         self.index.clear();
         self.name_bytes = 0;
         let all = std::mem::take(&mut self.keys).into_iter();
-        all.filter(|loaded| !loaded.is_guess).map(|loaded| loaded.fetched)
+        all.filter(|loaded| !loaded.is_guess && !loaded.is_in_place).map(|loaded| loaded.fetched)
     }
 }

@@ -40,6 +40,8 @@ impl Workspace {
         let fetched: Vec<FetchedKey> = self.keys.drain().collect();
         let first = fetched.iter().filter_map(|fetched| fetched.content.as_ref()?.first_expiry).min();
         let now = first.map_or(time, |first| time.min(UnixMillis(first.0.saturating_sub(1))));
+        // Further executions keep the values that they read, so that they agree on the keys that they need.
+        self.layout.reads_in_place &= !self.has_begun;
         (self.execution, self.has_begun) = (ExecutionState::new(&self.layout, now), true);
         self.keys.reserve(fetched.len());
         for fetched in fetched {
@@ -194,7 +196,7 @@ impl Workspace {
 fn put(db: &mut View<'_>, key: &[u8], content: &Content) -> Option<()> {
     let value = match &content.value {
         Some(read_set::Value::Shared(shared)) => {
-            db.put_shared(key, shared.clone(), content.expires_at);
+            db.put_shared(key, shared, content.expires_at);
             return Some(());
         }
         Some(read_set::Value::Serialized(bytes)) => rdb::read_typed(&mut &bytes[..]).ok()?,

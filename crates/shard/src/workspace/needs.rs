@@ -1,18 +1,28 @@
 //! The keys and answers that a workspace lacks to run a command. The workspace gets them at once from this
 //! node's `Replicas`, or later as `Supplies`.
 
+use crate::StateMachine;
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchKey, FetchLevel};
 use crate::workspace::read_set::FetchedKey;
-use base::{GroupId, OrdMap, OrdSet, UnixMillis};
+use base::{DatabaseId, GroupId, OrdMap, OrdSet, UnixMillis};
 use bytes::Bytes;
 use resp::Protocol;
+use std::cell::RefMut;
 
 /// This node's replicas, while a workspace runs on the engine's thread.
 pub trait Replicas: std::fmt::Debug {
+    /// The local replica of `group`, if this node has a replica that may be read. The replica may be behind.
+    fn machine(&self, group: GroupId) -> Option<RefMut<'_, StateMachine>>;
+
+    /// Prefetches keys into the CPU cache.
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = (GroupId, DatabaseId, &[u8])>);
+
     /// Reads a key from the local replica of `group`. `None` if this node has no replica that can answer. The
     /// replica may be behind, so the key's version must be validated.
-    fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey>;
+    fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
+        self.machine(group)?.peek(wanted, now)
+    }
 }
 
 /// The keys and answers that an execution must be given before it can have a result.

@@ -75,6 +75,7 @@ impl Shards {
             keys_max: usize::MAX,
             allowance: None,
             reads_ahead: true,
+            reads_in_place: false,
             predicts_sequences: false,
             can_ask: true,
             records_bits: false,

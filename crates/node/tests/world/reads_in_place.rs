@@ -25,6 +25,15 @@ fn read_in_place_has_the_reply_of_the_plain_command() {
 }
 
 #[test]
+fn script_gets_no_revision_whether_or_not_its_key_is_loaded() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    world.call(client, "SET k 1");
+    let reply = converse(&mut world, client, &format!("{CALL} OBJECT REVISION k"));
+    assert!(reply.starts_with("-ERR the revision isn't known"), "{reply}");
+}
+
+#[test]
 fn script_sees_its_own_changes_of_keys_that_it_has_read_in_place() {
     let cases = [
         ("call('GET', 'old') call('APPEND', 'old', '2') return call('GET', 'old')", "$2\r\n12\r\n"),

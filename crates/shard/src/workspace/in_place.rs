@@ -15,7 +15,7 @@ use crate::limits::INLINE_WORK_BYTES_MAX;
 use crate::op::{FetchKey, FetchLevel, Invocation};
 use base::database::Database;
 use base::meter::Meter;
-use command::work;
+use command::{id, work};
 
 impl Workspace {
     /// The values that the last execution has read in place. An execution on another thread needs them
@@ -51,14 +51,10 @@ impl Workspace {
         }
         base::mark!("script_reads_in_place");
         let account = self.open_account();
-        // A script's reply must not depend on the replica that it runs on.
-        keyspace.hide_usage(true);
         let mut db = keyspace.database(database, now);
         let context = invocation.context(&mut db, self.next_seed(), out);
         let mut context = command::Context { in_script: true, meter: Meter::of(&account), ..context };
-        let result = command::run(spec, &mut context);
-        keyspace.hide_usage(false);
-        check_overdraft(result).map(|()| true)
+        check_overdraft(command::run(spec, &mut context)).map(|()| true)
     }
 
     /// Whether a command only reads the keys that it names, and these keys are on one shard. A listing is
@@ -67,6 +63,8 @@ impl Workspace {
         self.layout.reads_in_place
             && self.in_script
             && invocation.spec.is_readonly()
+            // A workspace hides a key's revision and access times from OBJECT, but a replica shows them.
+            && invocation.spec.container() != id::OBJECT
             && self.answers.is_empty()
             && self.bytes <= self.layout.inline_bytes_max
             && invocation.spec.key_patterns(&invocation.args).is_empty()

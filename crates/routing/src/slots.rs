@@ -142,10 +142,7 @@ impl SlotMap {
     /// The group that owns the slot of `key`.
     #[inline]
     pub fn group_of_key(&self, key: &[u8]) -> GroupId {
-        match *self.ranges {
-            [(_, only)] => only,
-            _ => self.group_of(slot_of(key)),
-        }
+        self.group_of(slot_of(key))
     }
 
     /// The maximal contiguous ranges with a single owner, in slot order.

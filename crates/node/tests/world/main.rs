@@ -101,7 +101,6 @@ mod pending_state;
 mod pipelines;
 /// Pub/sub.
 mod pubsub;
-mod reads_in_place;
 mod rebuilds;
 /// The number of replicas, and the leaders' zone.
 mod replication_factor;
@@ -113,6 +112,7 @@ mod rounds;
 mod script_memory;
 /// Scripts.
 mod script_placement;
+mod script_reads;
 /// `script-timeout`.
 mod script_timeout;
 mod scripts;

@@ -113,6 +113,7 @@ mod rounds;
 mod script_memory;
 /// Scripts.
 mod script_placement;
+mod script_reads;
 /// `script-timeout`.
 mod script_timeout;
 mod scripts;

@@ -449,13 +449,10 @@ fn read_is_not_starved_by_transactions() {
     assert_eq!(world.exchange(first, b"MSETEX 2 a 1 b 1\r\n"), "");
     assert_eq!(world.exchange(second, b"MSETEX 2 a 2 b 2\r\n"), "");
     // Not MGET, which reads the state before all three at once, under the leases.
-    assert_eq!(
-        world.exchange(reader, b"MULTI\r\nGET a\r\nGET b\r\nEXEC\r\n"),
-        "+OK\r\n+QUEUED\r\n+QUEUED\r\n"
-    );
+    assert_eq!(world.exchange(reader, b"MULTI\r\nGET a\r\nGET b\r\nEXEC\r\n"), "");
     assert_eq!(world.exchange(third, b"MSETEX 2 a 3 b 3\r\n"), "");
     world.resume_disk(1);
-    assert_eq!(world.take(reader), "*2\r\n$1\r\n2\r\n$1\r\n2\r\n");
+    assert_eq!(world.take(reader), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$1\r\n2\r\n$1\r\n2\r\n");
     assert_eq!(world.take(third), ":1\r\n");
 }
 

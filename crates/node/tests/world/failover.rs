@@ -106,8 +106,8 @@ fn glide_sees_replicas_only_if_it_routes_by_zone() {
 fn waiting_clients_are_released_as_the_policy_says() {
     for (policy, expected) in [
         ("auto", [("-NOQUORUM", true), ("-UNKNOWN", true), ("+OK +QUEUED -UNKNOWN", true), ("", false)]),
-        ("disconnect", [("", true), ("", true), ("+OK +QUEUED", true), ("", true)]),
-        ("error", [("", false), ("", false), ("+OK +QUEUED", false), ("", false)]),
+        ("disconnect", [("", true), ("", true), ("", true), ("", true)]),
+        ("error", [("", false), ("", false), ("", false), ("", false)]),
     ] {
         let mut world = cluster(&format!("on-no-quorum {policy}"));
         let key = world.key_led_by(1);

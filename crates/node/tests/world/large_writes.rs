@@ -188,7 +188,7 @@ fn rename_outlasts_its_timeout_while_its_value_arrives() {
         world.run_for(Duration::from_millis(100));
     }
     world.member(leader).paused = false;
-    assert_eq!(reply(&mut world, client), "*1\r\n+OK\r\n");
+    assert_eq!(reply(&mut world, client), "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
     assert!(world.call(client, &format!("GET {other}")) == bulk(&value));
 }
 

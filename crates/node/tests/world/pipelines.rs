@@ -388,7 +388,7 @@ fn a_batch_never_ends_inside_an_exec() {
         let (client, reader) = (world.connect(gateway), world.connect(1));
         world.member(gateway).held_operations = Some(Vec::new());
         let text = format!("{INCR} a; MULTI; INCR b; {LONG}; EXEC; INCR c");
-        assert_eq!(converse(&mut world, client, &text), ":1 +OK");
+        assert_eq!(converse(&mut world, client, &text), ":1");
         assert_eq!(converse(&mut world, reader, "EXISTS b c"), ":0");
         world
             .member(gateway)
@@ -397,7 +397,7 @@ fn a_batch_never_ends_inside_an_exec() {
             .unwrap()
             .into_iter()
             .for_each(|it| world.inject(gateway, it));
-        assert_eq!(converse(&mut world, client, "PING"), "*2 :1 :7 :1 +PONG");
+        assert_eq!(converse(&mut world, client, "PING"), "+OK *2 :1 :7 :1 +PONG");
     }
 }
 

@@ -313,7 +313,7 @@ fn a_transaction_and_its_search_share_one_timeout() {
     world.holds = Some(|_, message| matches!(message, PeerMessage::Reply(_)));
     world.send(client, &crate::common::pipeline(&format!("MULTI; HSET doc:0 n 7; {COUNT}; EXEC")));
     world.run_for(Duration::from_secs(2));
-    assert_eq!(world.take(client), "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    assert_eq!(world.take(client), "");
     world.release_held();
     world.holds = Some(|_, message| matches!(message, PeerMessage::PinQuestion(_)));
     world.run_for(Duration::from_secs(3));

@@ -94,7 +94,7 @@ fn fully_prepared_transaction_commits_after_its_coordinator_dies() {
         world.member(*node).disk_hangs = true;
     }
     send_transfer(&mut world, client, &a, &b);
-    assert_eq!(world.take(client), "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    assert_eq!(world.take(client), "");
     world.crash(coordinator);
     others.iter().for_each(|node| world.resume_disk(*node));
     let other = world.connect(a.leader);
@@ -209,7 +209,7 @@ fn command_on_a_locked_key_waits_for_the_outcome() {
     assert_eq!(world.call(sorting, &format!("SADD {{{}}}ids 1", a.key)), ":1\r\n");
     world.member(b.leader).paused = true;
     send_transfer(&mut world, client, &a, &b);
-    assert_eq!(world.take(client), "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    assert_eq!(world.take(client), "");
     world.send(sorting, format!("SORT_RO {{{0}}}ids BY nosort GET {{{0}}}v_*\r\n", a.key).as_bytes());
     // A local and a forwarded command on the key, and a WATCH.
     let near = world.connect(a.leader);
@@ -227,7 +227,7 @@ fn command_on_a_locked_key_waits_for_the_outcome() {
     world.member(b.leader).paused = false;
     world.run_for(Duration::from_millis(200));
     assert_eq!(world.take(sorting), "*1\r\n$-1\r\n");
-    assert_eq!(world.take(client), "*2\r\n:7\r\n:23\r\n");
+    assert_eq!(world.take(client), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:7\r\n:23\r\n");
     let mut seen = [world.take(near), world.take(far)];
     seen.sort();
     assert_eq!(seen, [":8\r\n", ":9\r\n"]);

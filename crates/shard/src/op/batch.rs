@@ -19,12 +19,15 @@ const GRANT_BYTES: usize = 44;
 /// The size of a batch's header, which holds the version, the time and the seed.
 pub(super) const HEADER_BYTES: usize = 17;
 
+/// A batch begins with more room than this only after two larger batches in a row.
+const SMALL_BATCH_BYTES_MAX: usize = 64 << 10;
+
 /// Builds a batch.
 #[derive(Debug, Default)]
 pub struct BatchWriter {
     bytes: Vec<u8>,
-    /// The size of the recent batches. A batch begins with that much room, because growing would copy it.
-    expected_bytes: usize,
+    /// The sizes of the last two batches, the last one first.
+    recent_bytes: [usize; 2],
 }
 
 impl BatchWriter {
@@ -57,7 +60,10 @@ impl BatchWriter {
 
     fn begin(&mut self, request_id: Option<RequestId>) {
         if self.bytes.is_empty() {
-            self.bytes.reserve(self.expected_bytes + self.expected_bytes / 4);
+            // Growing would copy the batch. One large batch is no sign that the next batch is large too.
+            let [last, earlier] = self.recent_bytes;
+            let expected = last.min(earlier.max(SMALL_BATCH_BYTES_MAX));
+            self.bytes.reserve(expected + expected / 4);
             self.bytes.resize(HEADER_BYTES, 0);
         }
         match request_id {
@@ -75,7 +81,7 @@ impl BatchWriter {
         if bytes.is_empty() {
             bytes.resize(HEADER_BYTES, 0);
         }
-        self.expected_bytes = bytes.len().max(self.expected_bytes - self.expected_bytes / 8);
+        self.recent_bytes = [bytes.len(), self.recent_bytes[0]];
         // The log's cache counts only an entry's length.
         if bytes.capacity() > 2 * bytes.len() + GRANT_BYTES {
             bytes = bytes.as_slice().to_vec();

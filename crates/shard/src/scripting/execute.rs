@@ -95,12 +95,9 @@ impl ScriptRunner {
         let (mut missing, mut writes, mut reply_bytes, spent_before) = (Needs::default(), 0, 0, self.spent);
         // The results and mutations of the requests that have ended.
         let (mut whole_results, mut whole_writes) = (0, 0);
-        let bytes_before = workspace.bytes();
-        let mut prefetched = 0;
+        let (bytes_before, mut prefetched) = (workspace.bytes(), 0);
         for nth in 0..steps.len() {
-            if nth == prefetched {
-                prefetched += place.prefetch(&workspace, &steps[nth..]);
-            }
+            prefetched += if nth == prefetched { place.prefetch(&workspace, &steps[nth..]) } else { 0 };
             let Step { request, kind, continues } = &mut steps[nth];
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
                 || is_large(context, reply_bytes, workspace.write_bytes(), workspace.bytes() - bytes_before);

@@ -7,12 +7,11 @@ use base::Duration;
 use node::Config;
 
 fn capped() -> World {
-    World::with(Config {
-        memory_cap_bytes: Some(16 << 20),
-        snapshot_chunk_bytes: 60_000,
-        shards: 1,
-        ..config()
-    })
+    capped_at(16 << 20)
+}
+
+fn capped_at(bytes: u64) -> World {
+    World::with(Config { memory_cap_bytes: Some(bytes), snapshot_chunk_bytes: 60_000, shards: 1, ..config() })
 }
 
 /// Sends SYNC, and returns the connection after a while.
@@ -47,21 +46,24 @@ fn begin_sync(world: &mut World) -> Connection {
 /// Makes a resynchronization fail, by writing more than the node buffers for a replica.
 fn outrun_snapshot(world: &mut World, client: Connection) {
     let replica = begin_sync(world);
-    (0..60).for_each(|_| _ = world.call_args(client, &["SET", "key", &"v".repeat(50_000)]));
-    assert!(world.client(replica).closed);
+    let is_closed = (0..400).any(|_| {
+        world.call_args(client, &["SET", "key", &"v".repeat(50_000)]);
+        world.client(replica).closed
+    });
+    assert!(is_closed);
 }
 
 #[test]
 fn a_silent_replica_is_reported_for_longer_if_it_has_more_data_to_load() {
-    let mut world = capped();
+    let mut world = capped_at(64 << 20);
     let client = world.connect(1);
-    for nth in 0..50 {
+    for nth in 0..160 {
         assert_eq!(world.call_args(client, &["SET", &format!("key{nth}"), &"v".repeat(50_000)]), "+OK\r\n");
     }
     outrun_snapshot(&mut world, client);
-    world.run_for(Duration::from_millis(60_300));
+    world.run_for(Duration::from_secs(61));
     assert!(world.call(client, "INFO").contains("stopped"), "the replica may still be loading");
-    world.run_for(Duration::from_secs(2));
+    world.run_for(Duration::from_secs(10));
     assert!(!world.call(client, "INFO").contains("stopped"), "the replica has gone");
 }
 

@@ -8,5 +8,5 @@ pub fn is_nil(reply: &[u8]) -> bool {
     [&b"*-1\r\n"[..], b"$-1\r\n", b"_\r\n"].iter().any(|nil| reply.starts_with(nil))
 }
 
-/// The reply to a blocking pop that must queue behind other consumers, although its keys have elements.
+/// The reply to a blocking pop that must queue behind other consumers, although its keys may have elements.
 pub const QUEUED_REPLY: &[u8] = b"*-1\r\nq";

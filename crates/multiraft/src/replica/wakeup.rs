@@ -136,13 +136,14 @@ impl Wakeups<'_> {
     }
 
     /// The reply to a write that must not pass the consumers that already wait: a blocking pop, or a run of
-    /// pops. A run is refused as a whole if any of its pops must queue.
+    /// pops. A run is refused as a whole if any of its pops must queue. The reply never says that the keys are
+    /// empty, because nothing confirms that this leader's state is current.
     #[inline]
     pub(crate) fn queueing_reply(&mut self, op: &Op<'_>) -> Option<&'static [u8]> {
         match op {
             _ if self.wait_queue.is_empty() => None,
             Op::Transaction(transaction) if !transaction.is_pipeline => None,
-            _ => op.commands().iter().find_map(|command| self.pop_queueing_reply(command)),
+            _ => op.commands().iter().find_map(|it| self.pop_queueing_reply(it)).map(|_| QUEUED_REPLY),
         }
     }
 
@@ -169,7 +170,9 @@ impl Wakeups<'_> {
             return None;
         }
         let has_elements = awaited.iter().any(|(key, condition)| available(&db, key, condition) > 0);
-        Some(if has_elements { QUEUED_REPLY } else { NIL_REPLY })
+        // A transaction that has taken the last element may yet be rolled back.
+        let is_empty = !has_elements && !self.machine.is_locked(&Op::Command(invocation.clone()));
+        Some(if is_empty { NIL_REPLY } else { QUEUED_REPLY })
     }
 
     /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must wait. A probe

@@ -66,6 +66,9 @@ impl<'a> Location<'a> {
 /// Keys are divided by this many upper hash bits into buckets, each with a cached digest.
 const BUCKET_BITS: u32 = 12;
 
+/// The memory of a database's digests, which exist from its first key on.
+pub const DIGESTS_BYTES: u64 = (size_of::<Digest>() << BUCKET_BITS) as u64;
+
 /// The bucket of the key with this hash.
 fn bucket_of(hash: u64) -> usize {
     (hash >> (64 - BUCKET_BITS)) as usize

@@ -153,6 +153,7 @@ mod view;
 
 pub use batch::Delta;
 pub use collect::{Garbage, Stable};
+pub use data::DIGESTS_BYTES;
 pub use materialize::MaterializedView;
 pub use merge::{MergeError, MergeOutcome};
 pub use prefetch::Prefetch;

@@ -4,9 +4,10 @@
 //!
 //! Each key is put into a scratch keyspace, so the figure comes from the accounting that enforces the limits.
 
+use crate::state_machine::crdt::CrdtState;
 use base::UnixMillis;
 use catalog::Catalog;
-use keyspace::rdb::Value;
+use crdt::Rule;
 use keyspace::{AssembledKey, Keyspace};
 use search::{Definition, Indexes, Schema};
 use std::sync::Arc;
@@ -14,12 +15,6 @@ use std::sync::Arc;
 /// The scratch keyspace is emptied at this size. Its indexes then learn their words again, so the prediction
 /// for a large text index is somewhat too high.
 const SCRATCH_BYTES_MAX: u64 = 32 << 20;
-
-/// The approximate size of an available database's CRDT state: for each string, for each collection, and for
-/// each element. The state also holds a second copy of each element's bytes, which is counted separately.
-const CRDT_STRING_BYTES: u64 = 48;
-const CRDT_COLLECTION_BYTES: u64 = 640;
-const CRDT_ELEMENT_BYTES: u64 = 200;
 
 /// Predicts the memory of keys, one key at a time.
 #[derive(Debug)]
@@ -64,18 +59,6 @@ impl Sizer {
         *self = Self::empty(Arc::clone(&self.definitions));
     }
 
-    /// The bytes that a key adds to an available database.
-    pub fn available_bytes_of(&mut self, key: AssembledKey) -> u64 {
-        let element = |length: usize| length as u64 + CRDT_ELEMENT_BYTES;
-        let elements: u64 = match &key.value {
-            Value::Set(members) => members.iter().map(|member| element(member.len())).sum(),
-            Value::SortedSet(members) => members.iter().map(|(member, _)| element(member.len())).sum(),
-            Value::Hash(fields) => fields.iter().map(|it| element(it.field.len() + it.value.len())).sum(),
-            _ => return CRDT_STRING_BYTES + self.bytes_of(key),
-        };
-        CRDT_COLLECTION_BYTES + key.key.len() as u64 + elements + self.bytes_of(key)
-    }
-
     fn empty(definitions: Arc<[Definition]>) -> Self {
         let (mut keyspace, mut indexes) = (Keyspace::new([0, 0]), Indexes::default());
         indexes.define(&definitions, &mut keyspace, usize::MAX);
@@ -85,4 +68,15 @@ impl Sizer {
     fn used_bytes(&self) -> u64 {
         self.keyspace.memory_bytes() + self.indexes.memory_bytes(None)
     }
+}
+
+/// The bytes that a key adds to an available database: its value, and its CRDT state.
+pub fn available_bytes_of(AssembledKey { database, key, value, expires_at }: AssembledKey) -> u64 {
+    let (mut keyspace, mut store) = (Keyspace::without_slots([0, 0]), CrdtState::new([0, 0]).store);
+    // A standalone store keeps no delta for peers.
+    [Rule::Annotations, Rule::FieldTtls, Rule::Standalone(true)].into_iter().for_each(|it| store.enable(it));
+    let mut view = keyspace.database(database, UnixMillis(0));
+    _ = view.put_value(&key, value, expires_at);
+    store.view(database, &mut view).adopt(&key);
+    keyspace.memory_bytes() + store.memory_bytes_of(database).saturating_sub(crdt::DIGESTS_BYTES)
 }

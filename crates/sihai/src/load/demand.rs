@@ -10,7 +10,7 @@ use client::human::printable;
 use keyspace::AssembledKey;
 use keyspace::rdb::Value;
 use resp::Frame;
-use shard::sizing::Sizer;
+use shard::sizing::{Sizer, available_bytes_of};
 
 /// One part in this many is added to the measured size: a leader also makes room for the writes in flight.
 const MARGIN_SHARE: u64 = 10;
@@ -77,7 +77,7 @@ impl Demand {
     fn measure(&mut self, mode: Mode, key: AssembledKey<HeldValue>) -> Result<u64, String> {
         let AssembledKey { database, key, value, expires_at } = key;
         let bytes_of = |sizer: &mut Sizer, key, value| match mode {
-            Mode::Available => sizer.available_bytes_of(AssembledKey { database, key, value, expires_at }),
+            Mode::Available => available_bytes_of(AssembledKey { database, key, value, expires_at }),
             Mode::Consistent | Mode::Local(_) => {
                 sizer.bytes_of(AssembledKey { database, key, value, expires_at })
             }

@@ -167,11 +167,10 @@ pub fn run(arguments: &Import) -> Result<Exit, String> {
     let only = arguments.db.or(named);
     let context = Context::new(arguments, DbMapping { only, into: arguments.into })?;
     let target = &context.target;
-    let evictions = || match arguments.dry_run {
+    let evictions = match arguments.dry_run {
         true => Evictions::default(),
         false => Evictions::count(target.gateways.current(), &target.credentials),
     };
-    let before = evictions();
     let exit = match (&arguments.file, &origin) {
         (Some(path), _) => import_file(&context, path),
         (None, Some(origin)) => live::import(&context, origin),
@@ -180,7 +179,9 @@ pub fn run(arguments: &Import) -> Result<Exit, String> {
     if let Some(estimate) = context.estimate {
         return Ok(if estimate.print(target) { exit } else { Exit::WithExceptions });
     }
-    let evicted @ 1.. = evictions().since(&before) else { return Ok(exit) };
+    let evicted @ 1.. = evictions.further(target.gateways.current(), &target.credentials) else {
+        return Ok(exit);
+    };
     let keys = client::human::keys(evicted);
     outln!("The cluster has evicted {keys} meanwhile, so imported ones may be missing: it is at maxmemory.");
     Ok(if matches!(exit, Exit::Success) { Exit::WithExceptions } else { exit })

@@ -56,7 +56,7 @@ impl Cluster {
         cluster.reported_at = Instant::now();
         cluster.gateways =
             Gateways::of_cluster(&Endpoint::named(&node.addr, &cluster.report), &cluster.credentials);
-        cluster.evictions = cluster.count_evictions();
+        cluster.evictions = Evictions::count(cluster.gateways.current(), &cluster.credentials);
         Ok(cluster)
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
 
     /// Whether a node that answers has evicted keys since the restore began.
     pub(super) fn has_evicted(&self) -> bool {
-        self.count_evictions().since(&self.evictions) > 0
+        self.evictions.further(self.gateways.current(), &self.credentials) > 0
     }
 
     /// Whether any node has keys that don't come from an interrupted restore into one of these databases.
@@ -210,9 +210,5 @@ impl Cluster {
         let used =
             |report: &Report| report.groups.iter().flat_map(|it| &it.own).map(|it| it.memory_bytes).sum();
         query::gather_reports(self.gateways.current(), &self.credentials).iter().map(used).max().unwrap_or(0)
-    }
-
-    fn count_evictions(&self) -> Evictions {
-        Evictions::count(self.gateways.current(), &self.credentials)
     }
 }

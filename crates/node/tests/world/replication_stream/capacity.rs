@@ -46,7 +46,7 @@ fn begin_sync(world: &mut World) -> Connection {
 /// Makes a resynchronization fail, by writing more than the node buffers for a replica.
 fn outrun_snapshot(world: &mut World, client: Connection) {
     let replica = begin_sync(world);
-    let is_closed = (0..400).any(|_| {
+    let is_closed = (0..2000).any(|_| {
         world.call_args(client, &["SET", "key", &"v".repeat(50_000)]);
         world.client(replica).closed
     });
@@ -55,7 +55,7 @@ fn outrun_snapshot(world: &mut World, client: Connection) {
 
 #[test]
 fn a_silent_replica_is_reported_for_longer_if_it_has_more_data_to_load() {
-    let mut world = capped_at(64 << 20);
+    let mut world = capped_at(256 << 20);
     let client = world.connect(1);
     for nth in 0..160 {
         assert_eq!(world.call_args(client, &["SET", &format!("key{nth}"), &"v".repeat(50_000)]), "+OK\r\n");

@@ -160,6 +160,8 @@ impl Wakeups<'_> {
             _ => Kind::Stream,
         };
         let spare = BACKLOG_MIN + self.proposals.batches().map(|it| it.waiters.len() as u64).sum::<u64>();
+        // A transaction that has taken the last element may yet be rolled back.
+        let is_locked = self.machine.is_locked(&Op::Command(invocation.clone()));
         let db = view(self.machine, database)?;
         let awaited = Vec::from_iter(awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args)));
         let is_contended = awaited.iter().any(|(key, condition)| {
@@ -170,9 +172,7 @@ impl Wakeups<'_> {
             return None;
         }
         let has_elements = awaited.iter().any(|(key, condition)| available(&db, key, condition) > 0);
-        // A transaction that has taken the last element may yet be rolled back.
-        let is_empty = !has_elements && !self.machine.is_locked(&Op::Command(invocation.clone()));
-        Some(if is_empty { NIL_REPLY } else { QUEUED_REPLY })
+        Some(if has_elements || is_locked { QUEUED_REPLY } else { NIL_REPLY })
     }
 
     /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must wait. A probe

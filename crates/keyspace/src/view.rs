@@ -133,6 +133,20 @@ impl View<'_> {
         Ok(())
     }
 
+    /// Stores a value that `rdb::write_typed` has encoded. Fails if other bytes follow the value.
+    pub fn put_typed(
+        &mut self,
+        key: &[u8],
+        typed: &[u8],
+        expires_at: Option<UnixMillis>,
+    ) -> Result<(), BadDump> {
+        match Collection::of_listpacks(typed, self.keyspace.placement.members()) {
+            Some(collection) => self.put_collection(key, collection, expires_at),
+            None => self.put_value(key, rdb::read_all(typed).map_err(|_| BadDump)?, expires_at)?,
+        }
+        Ok(())
+    }
+
     fn put_collection(&mut self, key: &[u8], collection: Collection, expires_at: Option<UnixMillis>) {
         let (position, mut change) = self.change(key);
         change.put_collection(position, key, collection, expires_at);
@@ -392,11 +406,7 @@ impl Database for View<'_> {
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {
         let typed = rdb::open_dump(dump).map_err(|_| BadDump)?;
         let expires_at = if let Expiry::At(at) = expiry { Some(at) } else { None };
-        match Collection::of_listpacks(typed, self.keyspace.placement.members()) {
-            Some(collection) => self.put_collection(key, collection, expires_at),
-            None => self.put_value(key, rdb::read_all(typed).map_err(|_| BadDump)?, expires_at)?,
-        }
-        Ok(())
+        self.put_typed(key, typed, expires_at)
     }
 
     fn clear(&mut self) {

@@ -241,13 +241,15 @@ impl Workspace {
         workspace.sub_transactions().into_values().next()
     }
 
-    /// Ends the workspace. Returns the values that local shards have shared with it, each with its group.
-    pub fn into_shared(mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
+    /// Gives up all values, so that no further command can run. The record of the accessed keys stays. Returns
+    /// the values that local shards have shared with the workspace, each with its group.
+    pub fn release_values(&mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
         // Drop the keyspace first, so that a shard taking a value back sees whether it is still shared.
-        drop(self.execution);
-        self.keys.drain().filter_map(move |fetched| {
-            let Some(read_set::Value::Shared(shared)) = fetched.content?.value else { return None };
-            shared.is_collection().then(|| (self.layout.slots.group_of_key(&fetched.key), shared))
+        self.execution.keyspace = Keyspace::without_slots(self.layout.hash_key);
+        self.spoil();
+        self.keys.iter_mut().filter_map(|loaded| {
+            let shared = loaded.release_collection()?;
+            Some((self.layout.slots.group_of_key(&loaded.fetched.key), shared))
         })
     }
 
@@ -268,11 +270,12 @@ impl Workspace {
             let FetchedKey { database, key, content, .. } = &loaded.fetched;
             let is_metadata =
                 |content: &read_set::Content| content.value.is_none() && content.withheld_bytes.is_none();
-            let level = if !loaded.is_in_place && content.as_ref().is_some_and(is_metadata) {
-                FetchLevel::Metadata
-            } else {
-                FetchLevel::SmallValue(self.layout.small_bytes_max)
-            };
+            let level =
+                if !loaded.is_in_place && !loaded.is_released && content.as_ref().is_some_and(is_metadata) {
+                    FetchLevel::Metadata
+                } else {
+                    FetchLevel::SmallValue(self.layout.small_bytes_max)
+                };
             ((*database, key.clone()), level)
         })
     }

@@ -1,7 +1,7 @@
 //! The validation and write phase of an optimistic transaction: one commit checks the versions that were
 //! read, and applies the write set.
 
-use super::txn::{OccTxn, Origin, Remainder, Stage, TxnKind};
+use super::txn::{OccTxn, Origin, Remainder, Stage, TxnKind, release};
 use crate::commit::CommitOwner;
 use crate::commit::flush_marks::add_flush_marks;
 use crate::coordinator::Coordinator;
@@ -27,7 +27,7 @@ impl Coordinator {
         results: Vec<StepResult>,
         remainder: Remainder,
     ) {
-        // The transaction keeps its workspace until the commit has ended.
+        // The transaction keeps its workspace's keys and writes until the commit has ended.
         let copied = self.occ.txns.get(&id).map_or(0, |txn| txn.attempt.copies.bytes());
         if !self.reserve_memory(io.env, raft, id, copied, 0) {
             return;
@@ -61,6 +61,8 @@ impl Coordinator {
         if let Some((group, id)) = receipt {
             parts.entry(group).or_default().receipts.push((id, Bytes::new()));
         }
+        // A shard would have to copy each value that the workspace still shares, before it could change it.
+        release(workspace, raft);
         if parts.is_empty() {
             return self.finish_occ(io, raft, id, results, remainder);
         }

@@ -185,8 +185,8 @@ impl Coordinator {
             }
             (None, state) => {
                 self.scripts.abandon(id, false);
-                if let ExecutionStage::Ended(workspace, _) = state {
-                    release(*workspace, raft);
+                if let ExecutionStage::Ended(mut workspace, _) = state {
+                    release(&mut workspace, raft);
                 }
             }
         }
@@ -214,7 +214,7 @@ impl Coordinator {
             && txn.conditions.is_tracking
         {
             // The keys are tracked before they are validated, so that no change can slip in between.
-            let calls = || results.iter().map(|result| &result.effects.calls);
+            let calls = || results.iter().filter_map(|result| Some(&result.effects.as_ref()?.calls));
             let read = calls().flat_map(|calls| calls.read.iter().cloned()).collect();
             let written = calls().flat_map(|calls| calls.written.iter().cloned()).collect();
             self.events.push_back(Event::ScriptAccesses { client: ticket.client(), read, written });

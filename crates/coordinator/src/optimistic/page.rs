@@ -72,7 +72,7 @@ impl Coordinator {
     pub(super) fn return_to_job(&mut self, id: u64, mut results: Vec<StepResult>, remainder: Remainder) {
         let result = match (results.pop(), remainder) {
             (Some(result), _) => {
-                self.events.push_back(Event::ScriptEffects(Box::new(result.effects)));
+                self.events.extend(result.effects.map(Event::ScriptEffects));
                 Ok(())
             }
             (None, Remainder::Failed(error)) => Err(error),

@@ -49,15 +49,16 @@ impl Coordinator {
             let mut fresh = Box::new(workspace.without_keys());
             fresh.supply(Supplies { keys, answers: Vec::new() }).ok()?;
             let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
-            let (fresh, again) = raft.peeker().lend_replicas(io.env, |replicas| {
+            let (mut fresh, again) = raft.peeker().lend_replicas(io.env, |replicas| {
                 runner.execute(fresh, &mut txn.steps, context, &Place::Engine(replicas), never_killed)
             });
             if again.halt.is_some() || fresh.only_shard() != Some(group) {
-                release(*fresh, raft);
+                release(&mut fresh, raft);
                 break;
             }
             base::mark!("batch_reads_pending_state");
-            release(*std::mem::replace(workspace, fresh), raft);
+            release(workspace, raft);
+            *workspace = fresh;
             (*execution, txn.attempt.has_read_pending) = (again, true);
         }
         Some(())

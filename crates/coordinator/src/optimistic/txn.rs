@@ -561,8 +561,8 @@ impl Coordinator {
         self.scripts.abandon(id, matches!(txn.stage, Stage::Running));
         (txn.stage, txn.round) = (Stage::Waiting, txn.round + 1);
         self.occ.memory_queues.release(txn.attempt.reservation);
-        if let Some(workspace) = std::mem::take(&mut txn.attempt).workspace {
-            release(*workspace, raft);
+        if let Some(mut workspace) = std::mem::take(&mut txn.attempt).workspace {
+            release(&mut workspace, raft);
         }
     }
 
@@ -584,8 +584,8 @@ impl Coordinator {
 
 /// Returns a workspace's shared values to the local replicas, which lazily free those that they have dropped
 /// in the meantime.
-pub(super) fn release(workspace: Workspace, raft: &mut MultiRaft) {
-    for (group, value) in workspace.into_shared() {
+pub(super) fn release(workspace: &mut Workspace, raft: &mut MultiRaft) {
+    for (group, value) in workspace.release_values() {
         raft.peeker().release_shared(group, value);
     }
 }

@@ -129,7 +129,7 @@ impl Coordinator {
             self.handle_job_function(io, raft, task.id, (!is_killed).then_some(&execution));
         }
         let effects =
-            execution.results.into_iter().map(|result| Event::ScriptEffects(Box::new(result.effects)));
+            execution.results.into_iter().filter_map(|result| result.effects.map(Event::ScriptEffects));
         self.events.extend(effects);
     }
 

@@ -137,12 +137,9 @@ mod tests {
 
         let mut result = StepResult::default();
         (result.reply, result.expiries) = (b"r".to_vec(), vec![("k".into(), UnixMillis(9))]);
-        result.effects.published.push(Published {
-            is_sharded: true,
-            channel: "c".into(),
-            message: "m".into(),
-        });
-        result.effects.calls.counts.push((command::CommandId(4), Count { calls: 3, failed: 2, rejected: 1 }));
+        let effects = result.effects.get_or_insert_default();
+        effects.published.push(Published { is_sharded: true, channel: "c".into(), message: "m".into() });
+        effects.calls.counts.push((command::CommandId(4), Count { calls: 3, failed: 2, rejected: 1 }));
         let results = encode_results(&[result], true);
         let decoded = RunResults::from_bytes(results.clone()).expect("it was written here");
         assert_eq!(encode_results(&decoded.results, decoded.is_next_alone), results);

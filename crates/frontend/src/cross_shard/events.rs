@@ -53,7 +53,8 @@ impl Frontend<'_> {
             (OccOwner::Client(ticket), Ok(results)) => {
                 let none = StepResult::default();
                 let StepResult { reply, effects, .. } = results.first().unwrap_or(&none);
-                self.flusher().reply_executed(ticket, reply, &effects.flushed);
+                let flushed = effects.iter().flat_map(|it| it.flushed.iter().copied()).collect();
+                self.flusher().reply_executed(ticket, reply, &flushed);
                 ticket
             }
             (OccOwner::Client(ticket), Err(error)) => {
@@ -70,8 +71,8 @@ impl Frontend<'_> {
             }
         };
         // Effects follow the reply, as in Redis. The client may receive messages that it has published.
-        for result in result.into_iter().flatten() {
-            self.emit_script_effects(Some(ticket), result.effects);
+        for effects in result.into_iter().flatten().filter_map(|result| result.effects) {
+            self.emit_script_effects(Some(ticket), *effects);
         }
     }
 }

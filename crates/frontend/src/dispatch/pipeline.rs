@@ -101,7 +101,7 @@ impl Frontend<'_> {
         &mut self,
         pipeline: Pipeline,
         next_reply: impl FnMut(GroupId) -> &'a [u8],
-        effects: Vec<ScriptEffects>,
+        effects: Vec<Option<Box<ScriptEffects>>>,
     ) {
         let (since, is_optimistic, mut effects) =
             (pipeline.since(), !effects.is_empty(), effects.into_iter());
@@ -119,13 +119,17 @@ impl Frontend<'_> {
                     // No script has produced this reply, so a rejection may cause a new dispatch.
                     return self.connections.reply(ticket, reply);
                 }
-                let own = effects.as_slice().iter().take(parts);
+                let own = effects.as_slice().iter().take(parts).flatten();
                 self.flusher().reply_executed(
                     ticket,
                     reply,
                     &own.flat_map(|it| it.flushed.iter().copied()).collect(),
                 );
-                effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));
+                effects
+                    .by_ref()
+                    .take(parts)
+                    .flatten()
+                    .for_each(|own| self.emit_script_effects(Some(ticket), *own));
             }
             RequestResult::Queued { spec, reply, command } => {
                 record_if_slow(self, ticket, command);

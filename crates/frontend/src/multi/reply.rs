@@ -39,7 +39,7 @@ struct Assembly {
     rest: std::vec::IntoIter<ReplyPart>,
     queued: QueuedCommands,
     /// The effects of an optimistic transaction's remaining commands, in order.
-    effects: std::vec::IntoIter<ScriptEffects>,
+    effects: std::vec::IntoIter<Option<Box<ScriptEffects>>>,
     /// Whether EVAL must cache its script at its turn, because the transaction inspects the cache.
     caches_scripts: bool,
     /// When the timeout of the transaction's searches begins.
@@ -148,7 +148,7 @@ impl Frontend<'_> {
         ticket: ReplyTicket,
         executing: PendingExec,
         replies: Replies<'_>,
-        effects: Vec<ScriptEffects>,
+        effects: Vec<Option<Box<ScriptEffects>>>,
     ) {
         let PendingExec { parts, queued, new_scripts, .. } = executing;
         let mut first = Vec::new();
@@ -166,12 +166,12 @@ impl Frontend<'_> {
     }
 
     /// Emits the effects of scripts whose client won't get their replies.
-    fn emit_all_effects(&mut self, ticket: ReplyTicket, effects: Vec<ScriptEffects>) {
-        for own in effects {
+    fn emit_all_effects(&mut self, ticket: ReplyTicket, effects: Vec<Option<Box<ScriptEffects>>>) {
+        for own in effects.into_iter().flatten() {
             if let Some(change) = indexes_flushed_by_script(self.env, self.raft, &own.flushed) {
                 self.flusher().drop_unawaited(change);
             }
-            self.emit_script_effects(Some(ticket), own);
+            self.emit_script_effects(Some(ticket), *own);
         }
     }
 
@@ -179,7 +179,7 @@ impl Frontend<'_> {
         &mut self,
         ticket: ReplyTicket,
         replies: Result<Option<Replies<'_>>, &RequestError>,
-        effects: Vec<ScriptEffects>,
+        effects: Vec<Option<Box<ScriptEffects>>>,
     ) {
         let client = self.connections.of(ticket);
         let Some((executing, client)) = client.and_then(|it| Some((it.transaction.executing.take()?, it)))
@@ -216,9 +216,10 @@ impl Frontend<'_> {
             // search, which reads its pinned forks.
             let may_overlap = matches!(part, ReplyPart::Search(..))
                 || matches!(part, ReplyPart::Node(spec, _) if spec.is_publish());
-            let own_effects = matches!(part, ReplyPart::Shard(..)).then(|| assembly.effects.next()).flatten();
-            self.add_exec_part(&assembly, part, own_effects.as_ref(), &mut replies);
-            own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
+            let own_effects =
+                matches!(part, ReplyPart::Shard(..)).then(|| assembly.effects.next()?).flatten();
+            self.add_exec_part(&assembly, part, own_effects.as_deref(), &mut replies);
+            own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), *own));
             if let Some(client) = self.connections.of(ticket).filter(|it| !may_overlap && it.awaits_part()) {
                 assembly.reply.outlive_command();
                 client.suspend();

@@ -299,3 +299,14 @@ fn a_large_script_commits_under_its_locks_beside_other_uploads() {
     hot.world.send(client, &request(&["EVAL", &script, "2", "hot", "large"]));
     assert!(hot.rounds_until_done(client).is_some());
 }
+
+#[test]
+fn one_round_answers_all_of_a_scripts_questions_to_the_node() {
+    let mut world = World::single();
+    let (client, subscriber) = (world.connect(1), world.connect(1));
+    world.call(subscriber, "SUBSCRIBE c7");
+    let script = "local all = {} for nth = 1, 10 do all[nth] = redis.call('PUBSUB', 'NUMSUB', 'c' .. nth) end \
+                  return all[7][2] + 10 * all[8][2]";
+    assert_eq!(eval(&mut world, client, script, &["0"]), ":1\r\n");
+    assert_eq!(worker_runs(&mut world, 1), 0);
+}

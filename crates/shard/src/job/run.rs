@@ -62,7 +62,8 @@ fn finish(
     let (spec, mut checkpoint) = (&page.definition.spec, page.checkpoint.clone());
     checkpoint.partial = partial_of(raise_error(std::mem::take(&mut result.reply).into()))?;
     workspace.hold_effect(checkpoint.partial.as_ref().map_or(0, Bytes::len))?;
-    let emitted = std::mem::take(&mut result.effects.emitted);
+    let effects = result.effects.get_or_insert_default();
+    let emitted = std::mem::take(&mut effects.emitted);
     checkpoint.counts.emitted += emitted.len() as u64;
     emit::apply(workspace, spec, emitted, place, missing)?;
     let changes = workspace.changed_keys(spec.database);
@@ -80,7 +81,7 @@ fn finish(
     checkpoint.counts.changed += keys.iter().filter(|key| changes.contains_key(*key)).count() as u64;
     if spec.is_dry_run {
         workspace.discard_writes();
-        result.effects.published.clear();
+        effects.published.clear();
     }
     workspace.set_checkpoint(page.group, checkpoint.to_bytes());
     Ok(result)

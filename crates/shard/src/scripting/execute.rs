@@ -192,7 +192,7 @@ impl ScriptRunner {
             (_, Some(halt)) => Err(halt),
             (Outcome::Replied(reply), None) => {
                 effects.calls.record_end(&reply);
-                Ok(StepResult { reply, effects, ..StepResult::default() })
+                Ok(StepResult { reply, effects: Some(effects), ..StepResult::default() })
             }
             (Outcome::Stopped(_), None) if matches!(place, Place::Engine(_)) => Err(Halt::TooLong),
             (Outcome::Stopped(why), None) => Err(failed(why)),

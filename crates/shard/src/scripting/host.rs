@@ -104,7 +104,7 @@ pub(crate) struct ScriptHost {
     place: Place,
     /// The time that TIME returns, in microseconds.
     micros: u64,
-    effects: ScriptEffects,
+    effects: Box<ScriptEffects>,
     published_bytes: usize,
     logged_bytes: usize,
     denied_bytes: usize,
@@ -146,7 +146,7 @@ impl ScriptHost {
             context: Arc::clone(context),
             place: place.clone(),
             micros: context.script_micros + nth as u64,
-            effects: ScriptEffects::default(),
+            effects: Box::default(),
             published_bytes: 0,
             logged_bytes: 0,
             denied_bytes: 0,
@@ -165,7 +165,10 @@ impl ScriptHost {
 
     /// Returns the workspace, the side effects, and the reason if the script was stopped. Adds the keys and
     /// answers that the script has lacked to `missing`.
-    pub(super) fn into_parts(mut self, missing: &mut Needs) -> (Box<Workspace>, ScriptEffects, Option<Halt>) {
+    pub(super) fn into_parts(
+        mut self,
+        missing: &mut Needs,
+    ) -> (Box<Workspace>, Box<ScriptEffects>, Option<Halt>) {
         self.workspace.in_script = false;
         missing.merge(self.missing);
         (self.workspace, self.effects, self.halt)
@@ -265,7 +268,9 @@ impl ScriptHost {
                 });
             }
             (name, _) if name == "info" || name.starts_with("pubsub|") => {
-                out.raw(&self.ask_node(args, protocol)?.ok_or(Halt::Missing(Needs::default()))?);
+                // A speculative execution goes on, so that one round answers all its questions.
+                let guess: &[u8] = if name == "info" { b"$0\r\n\r\n" } else { b"*0\r\n" };
+                out.raw(self.ask_node(args, protocol)?.as_deref().unwrap_or(guess));
             }
             ("command" | "command|count", []) | ("command|count", _) => {
                 out.count(command::table::COUNT as u64);

@@ -81,8 +81,8 @@ pub struct ScriptCode {
 pub struct StepResult {
     /// The reply. If an attempt has found nothing, the arguments to block with follow the reply.
     pub reply: Vec<u8>,
-    /// A script's side effects outside the keyspace.
-    pub effects: ScriptEffects,
+    /// A script's side effects outside the keyspace. They are boxed, because a result is moved many times.
+    pub effects: Option<Box<ScriptEffects>>,
     /// For an attempt: the expiry times of its keys, which a requeue restores.
     pub expiries: Vec<(Bytes, UnixMillis)>,
     /// The numbers of keys that an ordinary read has found and missed. The executing node counts them in its
@@ -227,14 +227,14 @@ impl Step {
 impl Encode for StepResult {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.bytes(&self.reply);
-        self.effects.encode(to);
+        self.effects.as_deref().unwrap_or(&ScriptEffects::default()).encode(to);
         self.expiries.encode(to);
     }
 }
 
 impl Decode for StepResult {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (reply, effects) = (from.bytes()?.to_vec(), ScriptEffects::decode(from)?);
+        let (reply, effects) = (from.bytes()?.to_vec(), Some(Box::new(ScriptEffects::decode(from)?)));
         Ok(Self { reply, effects, expiries: from.list()?, ..Self::default() })
     }
 }

@@ -8,7 +8,7 @@ use crate::workspace::write_set::{Action, Mutation, edits};
 use base::UnixMillis;
 use base::database::{Database, Expiry};
 use catalog::state::databases::is_available;
-use keyspace::{Keyspace, View, rdb};
+use keyspace::{Keyspace, rdb};
 
 /// Applies mutations in order. `available` is the local group's CRDT state.
 pub(crate) fn apply_write_set<'a>(
@@ -32,10 +32,10 @@ pub(crate) fn apply_write_set<'a>(
                 let mut view = keyspace.database(database, now);
                 let available = available.as_deref_mut().filter(|_| is_available(database));
                 let _ = match (&action, available) {
-                    (Action::Put { value, expires_at }, None) => put(&mut view, key, value, *expires_at),
+                    (Action::Put { value, expires_at }, None) => view.put_typed(key, value, *expires_at).ok(),
                     (Action::Put { value, expires_at }, Some(available)) => {
                         available.store.view(database, &mut view).release(key);
-                        let put = put(&mut view, key, value, *expires_at);
+                        let put = view.put_typed(key, value, *expires_at).ok();
                         available.store.view(database, &mut view).adopt(key);
                         put
                     }
@@ -65,13 +65,6 @@ fn postpone_expiry(action: Action<'_>, now: UnixMillis) -> Action<'_> {
         Action::HashSetExpiry { field, at } => Action::HashSetExpiry { field, at: at.map(later) },
         action => action,
     }
-}
-
-/// Stores a serialized value. `None` if it can't be decoded.
-fn put(db: &mut View<'_>, key: &[u8], value: &[u8], expires_at: Option<UnixMillis>) -> Option<()> {
-    let mut rest = value;
-    let value = rdb::read_typed(&mut rest).ok().filter(|_| rest.is_empty())?;
-    db.put_value(key, value, expires_at).ok()
 }
 
 /// Converts the offset of a string's part. `None` if the part would end beyond the maximum string length.

@@ -1,9 +1,10 @@
 //! The keys that a workspace has loaded, and what has happened to each key in the current execution.
 
 use super::fields::ReadFields;
-use crate::workspace::read_set::FetchedKey;
+use crate::workspace::read_set::{FetchedKey, Value};
 use base::DatabaseId;
 use hashbrown::HashTable;
+use keyspace::SharedValue;
 use siphasher::sip::SipHasher13;
 use std::cell::Cell;
 
@@ -29,6 +30,8 @@ pub(super) struct LoadedKey {
     pub(super) is_guess: bool,
     /// Whether the key was only read in place, so that the keyspace holds nothing of the key.
     pub(super) is_in_place: bool,
+    /// Whether the key's value has been returned to its shard.
+    pub(super) is_released: bool,
     /// Whether a command has accessed the key, so that its version must be validated.
     pub(super) is_touched: Cell<bool>,
     /// Whether the keyspace holds only a placeholder of the right type and expiry.
@@ -51,6 +54,7 @@ impl LoadedKey {
         Self {
             is_guess: false,
             is_in_place: false,
+            is_released: false,
             is_touched: Cell::new(false),
             is_placeholder: Cell::new(content.is_some_and(|content| content.value.is_none())),
             has_diverged: false,
@@ -64,6 +68,16 @@ impl LoadedKey {
     /// A key that a command has read in place.
     pub(super) fn in_place(fetched: FetchedKey) -> Self {
         Self { is_in_place: true, is_touched: Cell::new(true), ..Self::new(fetched) }
+    }
+
+    /// Takes the key's value, if it is a collection that a local shard has shared.
+    pub(super) fn release_collection(&mut self) -> Option<SharedValue> {
+        let is_collection = |value: &mut Value| matches!(value, Value::Shared(it) if it.is_collection());
+        let Value::Shared(shared) = self.fetched.content.as_mut()?.value.take_if(is_collection)? else {
+            return None;
+        };
+        self.is_released = true;
+        Some(shared)
     }
 }
 
@@ -124,6 +138,10 @@ impl KeyTable {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &LoadedKey> {
         self.keys.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LoadedKey> {
+        self.keys.iter_mut()
     }
 
     /// The loaded keys of one database.

@@ -194,15 +194,12 @@ impl Workspace {
 }
 
 fn put(db: &mut View<'_>, key: &[u8], content: &Content) -> Option<()> {
-    let value = match &content.value {
-        Some(read_set::Value::Shared(shared)) => {
-            db.put_shared(key, shared, content.expires_at);
-            return Some(());
-        }
-        Some(read_set::Value::Serialized(bytes)) => rdb::read_typed(&mut &bytes[..]).ok()?,
-        None => placeholder(content.kind),
-    };
-    db.put_value(key, value, content.expires_at).ok()
+    match &content.value {
+        Some(read_set::Value::Shared(shared)) => db.put_shared(key, shared, content.expires_at),
+        Some(read_set::Value::Serialized(bytes)) => db.put_typed(key, bytes, content.expires_at).ok()?,
+        None => db.put_value(key, placeholder(content.kind), content.expires_at).ok()?,
+    }
+    Some(())
 }
 
 /// An arbitrary value of this type, for a key whose value wasn't fetched.

@@ -1,16 +1,25 @@
 """Packs a case's operations into batches: alone, pipelined, in MULTI or in a script."""
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from harness.resp import encode
 
+from .cases import Case
 from .connections import Batch
-from .templates import Rows, joined, parse
+from .templates import Rows, command_names, joined, parse
 
 ALONE, PIPELINED, MULTI, SCRIPT = "alone", "pipelined", "multi", "script"
 # The operations in one batch. A connection waits for a batch's replies before it sends the next batch.
 OPERATIONS = {ALONE: 1, PIPELINED: 16, MULTI: 4, SCRIPT: 4}
+
+
+def has_form(case: Case, form: str, tables: Iterable[Mapping[str, Sequence[str]]]) -> bool:
+    """Whether a case can run in a form. `tables` has the flags of each server's commands."""
+    if form == SCRIPT:
+        flags = (table.get(name, []) for table in tables for name in command_names(case.request))
+        return case.nests and not any("noscript" in own for own in flags)
+    return case.nests or form != MULTI
 
 
 def batches(form: str, request: str, rows: Rows) -> list[Batch]:

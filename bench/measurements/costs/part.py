@@ -105,7 +105,7 @@ class _Run:
                     f"{case.title} ({data_set.name}; {form}{place})": partial(self._case, case, form)
                     for case in family.cases
                     for form in self._options.forms
-                    if self._has_form(case, form)
+                    if forms.has_form(case, form, self._command_flags.values())
                 }
                 yield from self._on_data_set(data_set, nodes, rows)
         for data_set in dict.fromkeys(scenario.data_set for scenario in SCENARIOS):
@@ -163,14 +163,6 @@ class _Run:
         """The products that have all commands of the templates."""
         names: set[str] = set().union(*map(command_names, templates))
         return [product for product in self._products if names <= self._command_flags[product.name].keys()]
-
-    def _has_form(self, case: Case, form: str) -> bool:
-        if form == forms.SCRIPT:
-            flags = (
-                table.get(name, []) for table in self._command_flags.values() for name in command_names(case.request)
-            )
-            return case.nests and not any("noscript" in own for own in flags)
-        return case.nests or form != forms.MULTI
 
 
 def _announced(result: Result) -> Result:

@@ -158,7 +158,8 @@ pub(crate) struct OccTable {
     /// The highest sequence that each gateway's current incarnation has forwarded here.
     received: OrdMap<base::NodeId, (u64, u64)>,
     batch_queues: BatchQueues,
-    txns: OrdMap<u64, OccTxn>,
+    /// The transactions are boxed, because the map moves its entries at each insertion and removal.
+    txns: OrdMap<u64, Box<OccTxn>>,
     /// The ids of the transactions that are pages of jobs.
     pages: OrdSet<u64>,
     last_id: u64,

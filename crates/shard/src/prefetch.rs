@@ -18,7 +18,7 @@ use keyspace::prefetch::{PREFETCH_BATCH_MAX, Prefetch, prefetch_batch};
 const ONE_KEY_OPERATIONS: usize = 8 * PREFETCH_BATCH_MAX;
 
 /// Beyond this many keys, prefetched lines would be evicted before they are used.
-pub(crate) const TRANSACTION_KEYS_MAX: usize = 512;
+pub(crate) const TRANSACTION_KEYS_MAX: usize = 2048;
 
 /// A shorter pipeline isn't worth prefetching.
 pub const PREFETCH_MIN: usize = 4;

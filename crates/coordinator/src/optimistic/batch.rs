@@ -234,7 +234,7 @@ impl Coordinator {
             self.occ.batch_queues.all.iter().filter_map(|(key, queue)| Some((*key, queue.next_overlap()?)));
         for (key, (id, _)) in Vec::from_iter(next.filter(|(_, (_, at))| *at <= now)) {
             base::mark!("batches_overlap");
-            let footprint = self.occ.txns.get(&id).map(Footprint::of).unwrap_or_default();
+            let footprint = self.occ.txns.get(&id).map(|txn| Footprint::of(txn)).unwrap_or_default();
             self.occ.batch_queues.overlap(key, id, footprint);
         }
     }

@@ -258,7 +258,7 @@ impl Coordinator {
             let is_on_worker =
                 |txn: &OccTxn| matches!(txn.stage, Stage::Running) && txn.attempt.reservation.class == class;
             if !self.occ.memory_queues.of(class).waiting.is_empty()
-                && self.occ.txns.values().any(is_on_worker)
+                && self.occ.txns.values().any(|txn| is_on_worker(txn))
             {
                 self.extend_timeouts(env, class);
             }

@@ -19,7 +19,7 @@ use shard::workspace::OwnedInvocation;
 impl OccTable {
     /// Whether a transaction is a page that can't execute yet, because another page is running on a worker.
     pub(super) fn must_wait_for_worker(&self, id: u64) -> bool {
-        self.txns.get(&id).is_some_and(OccTxn::is_page)
+        self.txns.get(&id).is_some_and(|txn| txn.is_page())
             && self.pages().any(|(_, stage)| matches!(stage, Stage::Running))
     }
 
@@ -63,7 +63,7 @@ impl Coordinator {
         let run = Run { origin: Origin::Job(id), since: io.env.now(), steps };
         let mut txn = OccTxn::new(TxnKind::Page { locks }, vec![run], io.env);
         (txn.thread, txn.read_plan.keys) = (Thread::Worker, keys);
-        self.occ.txns.insert(id, txn);
+        self.occ.txns.insert(id, Box::new(txn));
         self.occ.pages.insert(id);
         self.begin_occ_attempt(io, raft, id);
         id

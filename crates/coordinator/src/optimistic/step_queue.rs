@@ -37,7 +37,8 @@ const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// All step queues.
 #[derive(Debug, Default)]
 pub(super) struct StepQueues {
-    all: OrdMap<u64, StepQueue>,
+    /// The queues are boxed, because the map moves its entries at each insertion and removal.
+    all: OrdMap<u64, Box<StepQueue>>,
     /// The step queues that can hand out a run.
     ready: Vec<u64>,
     /// The step queues that wait for a transaction that runs alone. Each has the newest transaction id at the
@@ -127,7 +128,7 @@ impl StepQueues {
             is_handed_out: false,
             txn: None,
         };
-        self.all.insert(id, queue);
+        self.all.insert(id, Box::new(queue));
         self.ready.push(id);
     }
 
@@ -251,7 +252,11 @@ impl Coordinator {
             queue.since = now;
         }
         let is_behind = |steps: &[Step], counts: &dyn Fn(&OccTxn) -> bool| {
-            self.occ.key_queues.heads(steps, newest).filter_map(|id| self.occ.txns.get(&id)).any(counts)
+            self.occ
+                .key_queues
+                .heads(steps, newest)
+                .filter_map(|id| self.occ.txns.get(&id))
+                .any(|txn| counts(txn))
         };
         let may_rejoin = queue.is_next_alone && queue.rejoins < REJOINS_MAX && !owner.is_blocked();
         if may_rejoin && is_behind(queue.first_steps(1), &|txn| !txn.runs_unlocked()) {
@@ -309,7 +314,7 @@ impl Coordinator {
     /// Ends the step queue of a pipeline that has no step left, and commits the pipeline's later pieces.
     fn commit_later_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         if let Some(StepQueue { requests: Requests::Pipeline(pipeline), since, .. }) =
-            self.occ.step_queues.all.remove(&id)
+            self.occ.step_queues.all.remove(&id).map(|queue| *queue)
         {
             self.commit_next(io, raft, pipeline.into_later(), since);
         }
@@ -325,7 +330,7 @@ impl Coordinator {
         remainder: Remainder,
     ) {
         let Some(queue) = self.occ.step_queues.all.get_mut(&id) else { return };
-        let StepQueue { owner, since, .. } = *queue;
+        let StepQueue { owner, since, .. } = **queue;
         let (count, is_exec) = (steps.len(), matches!(owner, OccOwner::Exec(_)));
         steps.append(&mut queue.steps);
         let has_large_replies = io.env.config().memory_cap_bytes.is_some()

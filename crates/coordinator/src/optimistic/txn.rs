@@ -367,7 +367,7 @@ impl OccTable {
     }
 
     pub(crate) fn is_batch(&self, id: u64) -> bool {
-        self.txns.get(&id).is_some_and(OccTxn::is_batch)
+        self.txns.get(&id).is_some_and(|txn| txn.is_batch())
     }
 
     /// The client of a transaction, if it runs alone.
@@ -390,7 +390,7 @@ impl Coordinator {
         runs: Vec<Run>,
     ) {
         self.assign_runs(io.env, id, batch_key, &runs);
-        self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(batch_key), runs, io.env));
+        self.occ.txns.insert(id, Box::new(OccTxn::new(TxnKind::Batch(batch_key), runs, io.env)));
         self.begin_occ_attempt(io, raft, id);
     }
 
@@ -409,7 +409,7 @@ impl Coordinator {
         self.trace_runs(io.env, id, std::slice::from_ref(&run));
         let mut txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env);
         self.occ.swap_aborts.plan_locks(io.env, owner.client(), &mut txn);
-        self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
+        self.occ.txns.insert(id, Box::new(OccTxn { conditions, queue_keys, ..txn }));
         self.begin_occ_attempt(io, raft, id);
     }
 

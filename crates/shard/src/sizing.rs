@@ -16,6 +16,9 @@ use std::sync::Arc;
 /// for a large text index is somewhat too high.
 const SCRATCH_BYTES_MAX: u64 = 32 << 20;
 
+/// The memory that an available database takes besides its keys.
+pub const AVAILABLE_DATABASE_BYTES: u64 = crdt::DIGESTS_BYTES;
+
 /// Predicts the memory of keys, one key at a time.
 #[derive(Debug)]
 pub struct Sizer {
@@ -78,5 +81,5 @@ pub fn available_bytes_of(AssembledKey { database, key, value, expires_at }: Ass
     let mut view = keyspace.database(database, UnixMillis(0));
     _ = view.put_value(&key, value, expires_at);
     store.view(database, &mut view).adopt(&key);
-    keyspace.memory_bytes() + store.memory_bytes_of(database).saturating_sub(crdt::DIGESTS_BYTES)
+    keyspace.memory_bytes() + store.memory_bytes_of(database).saturating_sub(AVAILABLE_DATABASE_BYTES)
 }

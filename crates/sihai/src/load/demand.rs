@@ -10,7 +10,7 @@ use client::human::printable;
 use keyspace::AssembledKey;
 use keyspace::rdb::Value;
 use resp::Frame;
-use shard::sizing::{Sizer, available_bytes_of};
+use shard::sizing::{AVAILABLE_DATABASE_BYTES, Sizer, available_bytes_of};
 
 /// One part in this many is added to the measured size: a leader also makes room for the writes in flight.
 const MARGIN_SHARE: u64 = 10;
@@ -57,7 +57,9 @@ impl Demand {
         let addition = self.additions.entry(source).or_insert_with(|| Addition {
             database,
             mode,
-            slot_bytes: OrdMap::new(),
+            slot_bytes: OrdMap::from_iter(
+                (mode == Mode::Available).then_some((slot, AVAILABLE_DATABASE_BYTES)),
+            ),
         });
         *addition.slot_bytes.entry(slot).or_default() += bytes + bytes / MARGIN_SHARE;
         (self.keys, self.bytes) = (self.keys + 1, self.bytes + bytes);

@@ -241,8 +241,8 @@ impl Workspace {
         workspace.sub_transactions().into_values().next()
     }
 
-    /// Gives up all values, so that no further command can run. The record of the accessed keys stays. Returns
-    /// the values that local shards have shared with the workspace, each with its group.
+    /// Gives up all values, so that no further command can run. The record of the accessed keys stays.
+    /// Returns the values that local shards have shared with the workspace, each with its group.
     pub fn release_values(&mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
         // Drop the keyspace first, so that a shard taking a value back sees whether it is still shared.
         self.execution.keyspace = Keyspace::without_slots(self.layout.hash_key);

@@ -136,8 +136,8 @@ impl Wakeups<'_> {
     }
 
     /// The reply to a write that must not pass the consumers that already wait: a blocking pop, or a run of
-    /// pops. A run is refused as a whole if any of its pops must queue. The reply never says that the keys are
-    /// empty, because nothing confirms that this leader's state is current.
+    /// pops. A run is refused as a whole if any of its pops must queue. The reply never says that the keys
+    /// are empty, because nothing confirms that this leader's state is current.
     #[inline]
     pub(crate) fn queueing_reply(&mut self, op: &Op<'_>) -> Option<&'static [u8]> {
         match op {

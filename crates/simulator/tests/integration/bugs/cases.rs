@@ -725,6 +725,8 @@ pub const PIN_OF_FORMER_LEADER_IGNORED: Case = Case {
     bug: |settings| {
         slow_down_builds(settings);
         settings.config.seeds.leader_placement = None;
+        // A pin's reply then waits for a round between zones, during which the leader may change.
+        (settings.zones, settings.config.lease_reads) = ("abc", false);
         settings.config.bugs.only_leader_is_asked_for_pin = true;
     },
     ..LEADER_WITHOUT_INDEX
@@ -736,8 +738,15 @@ fn slow_down_builds(settings: &mut Settings) {
     (settings.config.append_bytes_max, settings.config.log_grows_with_data) = (1 << 20, true);
 }
 
-pub const SEARCH_OF_PREPARED_WRITES: Case =
-    Case { bug: |settings| settings.config.bugs.search_ignores_prepared = true, ..SEARCH_WITHOUT_CUT };
+pub const SEARCH_OF_PREPARED_WRITES: Case = Case {
+    bug: |settings| {
+        // One node must lead all shards. Between regions, a transaction stays prepared for long.
+        (settings.config.seeds.leader_placement, settings.config.append_bytes_max) = (None, 1 << 20);
+        (settings.zones, settings.distance) = ("abcabca", simulator::world::Distance::REGIONS);
+        settings.config.bugs.search_ignores_prepared = true;
+    },
+    ..SEARCH_WITHOUT_CUT
+};
 
 pub const ABORTED_WRITE_INDEXED: Case =
     Case { bug: |settings| settings.config.bugs.index_misses_aborts = true, ..SEARCH_WITHOUT_CUT };

@@ -1,5 +1,8 @@
 //! Sends the keys of one part of a backup in batches, through `load::sender`. The keys replace existing keys,
 //! so a batch or a whole part may be sent again.
+//!
+//! A node accepts a write as long as it is below its limit, so the backup of a full node has a little more
+//! data than the limit. A full batch is therefore written last, and crosses the limit in the same way.
 
 use super::databases::Destination;
 use crate::endpoint::Endpoint;
@@ -27,6 +30,8 @@ pub(super) struct KeySender<'a> {
     pools: BTreeMap<Option<&'a Endpoint>, (SenderPool, usize)>,
     /// The keys that wait, by database.
     batches: BTreeMap<u32, Pending<'a>>,
+    /// The latest full batch, which is sent after the next full batch has replaced it, or last of all.
+    held: Option<Pending<'a>>,
     /// Whether a batch has failed because one request was too large for a node's memory cap.
     pub(super) was_too_large: bool,
 }
@@ -40,10 +45,16 @@ struct Pending<'a> {
 impl<'a> KeySender<'a> {
     pub(super) fn new(credentials: &Credentials) -> Self {
         let credentials = credentials.clone();
-        Self { credentials, pools: BTreeMap::new(), batches: BTreeMap::new(), was_too_large: false }
+        Self {
+            credentials,
+            pools: BTreeMap::new(),
+            batches: BTreeMap::new(),
+            held: None,
+            was_too_large: false,
+        }
     }
 
-    /// Adds a key to its batch, and sends the batch once it is full.
+    /// Adds a key to its batch, and sends the previous full batch once this batch is full.
     pub(super) fn push(
         &mut self,
         destination: &'a Destination,
@@ -60,14 +71,21 @@ impl<'a> KeySender<'a> {
             frequency: None,
         });
         batch.bytes += size;
-        if batch.keys.len() >= BATCH_KEYS || batch.bytes >= BATCH_BYTES { self.send(index) } else { Ok(()) }
+        if batch.keys.len() < BATCH_KEYS && batch.bytes < BATCH_BYTES {
+            return Ok(());
+        }
+        std::mem::replace(&mut self.held, self.batches.remove(&index)).map_or(Ok(()), |it| self.send(it))
     }
 
     /// Waits until all keys so far are acknowledged.
     pub(super) fn flush(&mut self) -> Result<(), String> {
-        while let Some(&index) = self.batches.keys().next() {
-            self.send(index)?;
-        }
+        std::mem::take(&mut self.batches).into_values().try_for_each(|batch| self.send(batch))?;
+        self.await_results()?;
+        self.held.take().map_or(Ok(()), |batch| self.send(batch))?;
+        self.await_results()
+    }
+
+    fn await_results(&mut self) -> Result<(), String> {
         for (pool, unanswered) in self.pools.values_mut() {
             for _ in 0..std::mem::take(unanswered) {
                 pool.wait_result()
@@ -79,8 +97,7 @@ impl<'a> KeySender<'a> {
         Ok(())
     }
 
-    fn send(&mut self, index: u32) -> Result<(), String> {
-        let Some(Pending { destination, keys, .. }) = self.batches.remove(&index) else { return Ok(()) };
+    fn send(&mut self, Pending { destination, keys, .. }: Pending<'a>) -> Result<(), String> {
         let gateways = &destination.gateways;
         let (pool, unanswered) =
             match self.pools.entry((!destination.is_consistent).then(|| gateways.current())) {
@@ -97,7 +114,7 @@ impl<'a> KeySender<'a> {
                     vacant.insert((pool.map_err(|error| format!("no thread can be started: {error}"))?, 0))
                 }
             };
-        let is_queued = pool.send(Batch { number: 0, database: index.into(), keys });
+        let is_queued = pool.send(Batch { number: 0, database: destination.number().into(), keys });
         *unanswered += 1;
         while let Some(result) = pool.try_result() {
             *unanswered -= 1;

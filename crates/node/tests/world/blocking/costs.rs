@@ -315,15 +315,17 @@ fn deposed_leader_does_not_let_a_queued_consumer_time_out_on_its_stale_state() {
     let (worker, producer) = (world.connect(1), world.connect(2));
     assert_eq!(world.call(producer, &format!("XGROUP CREATE {key} g $ MKSTREAM")), "+OK\r\n");
     block_workers(&mut world, 1, &[2], &format!("XREADGROUP GROUP g first COUNT 1 BLOCK 0 STREAMS {key} >"));
-    world.isolate(1);
+    // The links stay up, because a leader forgets the consumers of a node whose link has broken.
+    world.holds = Some(|to, _| to == NodeId(1));
     world.member(1).paused = true;
-    world.run_for(Duration::from_millis(1500));
     for id in ["1-1", "2-1"] {
         assert_eq!(world.call(producer, &format!("XADD {key} {id} f job")), format!("$3\r\n{id}\r\n"));
     }
     world.send(worker, format!("XREADGROUP GROUP g second BLOCK 10 STREAMS {key} >\r\n").as_bytes());
     world.member(1).paused = false;
-    world.run_for(Duration::from_secs(20));
-    let reply = world.take(worker);
-    assert!(reply.starts_with('-'), "{reply:?}");
+    world.run_for(Duration::from_millis(200));
+    assert_eq!(world.take(worker), "");
+    world.release_held();
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(take_jobs(&mut world, worker), ["job"]);
 }

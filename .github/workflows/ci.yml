@@ -40,7 +40,7 @@ jobs:
 
   packages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     # As in deploy/Containerfile. The packages need a glibc as new as the builder's, and Debian 12's is older than the runner's.
     container: rust:1.100-bookworm
     steps:
@@ -49,8 +49,11 @@ jobs:
           persist-credentials: false
       - name: Let git read the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Build the packages, with the profile dist
-        run: packaging/build dist
+      - name: Build the packages, with the profile dist and profile-guided optimization
+        run: |
+          rustup component add llvm-tools
+          binary=$(packaging/optimize)
+          SIHAI_BINARY=$binary packaging/build dist
       - name: Install the .deb
         run: |
           apt-get update

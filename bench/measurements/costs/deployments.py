@@ -80,6 +80,15 @@ class Deployment:
         work()
         return self.settle() - before
 
+    def settle_replicas(self) -> float:
+        """Like `settle`, but first makes the replicas apply all writes, which could otherwise fall into the next turn.
+
+        A follower of Sihai learns of the last commit only with its leader's next message, and a read causes one.
+        """
+        if len(self.servers) > 1:
+            self.entry.call("DBSIZE")
+        return self.settle()
+
     def settle(self) -> float:
         """Waits until the servers are idle, and returns their processor seconds. Replicas get a longer pause."""
         pause_s = 0.001 if len(self.servers) == 1 else 0.005

@@ -67,10 +67,10 @@ def _round(case: Case, form: str, rows: Rows, sides: Sequence[Deployment]) -> di
     for side in sides:
         try:
             side.loader.pour(before)
-            servers_s, client_s = side.settle(), time.process_time()
+            servers_s, client_s = side.settle_replicas(), time.process_time()
             side.clients.exchange(batches, case.tolerates)
             client_s = time.process_time() - client_s
-            seconds[side.product.name] = side.settle() - servers_s, client_s
+            seconds[side.product.name] = side.settle_replicas() - servers_s, client_s
             side.loader.pour(after)
         except Failure as failure:
             raise Failure(f"{side.product.name}: {failure}") from None

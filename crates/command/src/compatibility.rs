@@ -17,9 +17,9 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "blpop",
         "For all blocking commands: a pop in flight is awaited past the timeout, also that of an earlier \
          client, and `UNKNOWN` is sent only without a quorum. An element popped for a client that has \
-         disconnected or got `UNKNOWN` is requeued with the key's TTL; a failed requeue is logged. Under \
-         heavy contention the reply may be nil at the timeout although a key has elements. A hexadecimal \
-         timeout is rejected.",
+         disconnected or got `UNKNOWN` is requeued with the key's TTL; a failed requeue is logged. Nil \
+         always means that the keys were empty: if that can't be established within `request-timeout` after \
+         the timeout, the reply is `TRYAGAIN`. A hexadecimal timeout is rejected.",
     ),
     (
         "client",

@@ -109,8 +109,9 @@ struct BlockedCommand {
     woken: bool,
     /// At least one attempt has returned nil.
     waited: bool,
-    /// The last attempt returned nil only because other consumers were ahead in the queue.
-    has_yielded: bool,
+    /// An attempt or a probe has proved that the keys had nothing for the command. An attempt that had to
+    /// queue behind other consumers returns nil without that proof.
+    has_seen_empty: bool,
     /// The reply that ends the command once the attempt in flight is over. Empty if the client has
     /// disconnected.
     final_reply: Option<Bytes>,
@@ -276,7 +277,7 @@ impl Blocking<'_> {
             wakeup_pending: false,
             woken: false,
             waited: false,
-            has_yielded: false,
+            has_seen_empty: false,
             final_reply,
             run: Run::default(),
         };
@@ -434,7 +435,7 @@ impl Blocking<'_> {
         let since = command.attempt_since.take().unwrap_or(now);
         match reply {
             Ok(reply) if is_nil(&reply) => {
-                command.has_yielded = reply == QUEUED_REPLY;
+                command.has_seen_empty |= reply != QUEUED_REPLY;
                 if !std::mem::replace(&mut command.waited, true) {
                     take_resolved_args(command, reply);
                     if !command.abandoned {

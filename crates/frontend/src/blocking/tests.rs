@@ -5,7 +5,8 @@ use crate::testing::{CLIENT, Fixture, parse};
 use base::{DatabaseId, GroupId, MappingEpoch};
 use bytes::Bytes;
 use resp::Protocol;
-use shard::nil::NIL_REPLY;
+use shard::errors::RequestError;
+use shard::nil::{NIL_REPLY, QUEUED_REPLY};
 
 const POPPED: &str = "*2\r\n$1\r\nk\r\n$1\r\nv\r\n";
 
@@ -28,6 +29,17 @@ fn a_pop_without_data_waits_until_its_timeout() {
     node.advance_ms(1);
     node.frontend().blocking().tick();
     assert_eq!((node.state.blocked.waiting(), node.take_output()), (0, "_".into()));
+}
+
+#[test]
+fn a_pop_that_never_saw_its_keys_empty_ends_with_an_error_and_not_with_nil() {
+    for result in [Err(RequestError::Locked), Ok(Bytes::from_static(QUEUED_REPLY))] {
+        let mut node = with_pop_in_flight();
+        node.frontend().blocking().handle_attempt_result(1, result);
+        node.advance_ms(1000 + node.env.config().request_timeout.as_millis() as u64);
+        node.frontend().blocking().tick();
+        assert!(node.take_output().starts_with("-TRYAGAIN not executed"));
+    }
 }
 
 #[test]

@@ -14,15 +14,15 @@ use shard::wait::awaited_keys;
 const TIMED_OUT_MAX: usize = 4096;
 
 impl BlockedCommand {
-    /// Whether the command should end with nil. A command that has never seen its keys empty waits for at
-    /// least `request-timeout`, since nil could be a wrong reply.
+    /// Whether the command should end without data. A command that has never seen its keys empty gets
+    /// another `request_timeout` to find out.
     pub(super) fn has_timed_out(&self, now: Time, request_timeout: Duration) -> bool {
-        let has_seen_empty = self.waited && !self.has_yielded;
-        self.is_overdue(now) && (has_seen_empty || now.since(self.began) >= request_timeout)
+        let grace = if self.has_seen_empty { Duration::ZERO } else { request_timeout };
+        self.deadline.is_some_and(|at| at + grace <= now)
     }
 
     fn is_overdue(&self, now: Time) -> bool {
-        self.deadline.is_some_and(|at| at <= now)
+        self.has_timed_out(now, Duration::ZERO)
     }
 
     /// True if, judging by the arguments, this command can use a wake-up that was meant for `other`.
@@ -53,12 +53,12 @@ impl Blocking<'_> {
                 self.tick_attempt(id, limit);
             } else if command.has_timed_out(now, limit) {
                 self.time_out(id);
-            } else if command.has_yielded && command.is_overdue(now) && !command.cross_shard {
+            } else if command.waited && !command.is_overdue(now) {
+                self.register(id);
+            } else if command.waited && !command.cross_shard {
                 // The pop keeps its place until it is woken, or the consumers ahead have taken everything.
                 base::mark!("queued_pop_probes_at_timeout");
                 self.probe(id);
-            } else if command.waited {
-                self.register(id);
             } else {
                 self.attempt(id, false);
             }
@@ -123,12 +123,15 @@ impl Blocking<'_> {
         }
     }
 
-    /// Ends a command with its nil reply.
+    /// Ends a command at its timeout. A nil reply says that the keys were empty, so a command that has no
+    /// proof of that gets an error.
     pub(super) fn time_out(&mut self, id: u64) {
-        let Some(nil) = self.blocked.commands.get(&id).map(|it| it.timeout_reply()) else {
-            return;
+        let Some(command) = self.blocked.commands.get(&id) else { return };
+        let reply = match command.has_seen_empty {
+            true => command.timeout_reply(),
+            false => RequestError::TimedOut.to_resp(),
         };
-        self.reply_to_client(id, &nil);
+        self.reply_to_client(id, &reply);
         if let Some(command) = self.blocked.remove(id).filter(|command| command.spec.is_write()) {
             if self.blocked.timed_out.len() == TIMED_OUT_MAX {
                 self.blocked.timed_out.pop_front();

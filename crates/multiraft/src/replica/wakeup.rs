@@ -143,16 +143,16 @@ impl Wakeups<'_> {
         match op {
             _ if self.wait_queue.is_empty() => None,
             Op::Transaction(transaction) if !transaction.is_pipeline => None,
-            _ => op.commands().iter().find_map(|it| self.pop_queueing_reply(it)).map(|_| QUEUED_REPLY),
+            _ => op.commands().iter().any(|it| self.must_queue(it)).then_some(QUEUED_REPLY),
         }
     }
 
-    /// The reply to a blocking pop if it must queue behind consumers that already wait for its keys. A pop
-    /// doesn't queue if a key has the wrong type, because the client must get that error.
-    fn pop_queueing_reply(&mut self, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
+    /// Whether a command is a blocking pop that must queue behind consumers that already wait for its keys. A
+    /// pop doesn't queue if a key has the wrong type, because the client must get that error.
+    fn must_queue(&mut self, invocation: &Invocation<'_>) -> bool {
         let Invocation { spec, database, ref args, .. } = *invocation;
         if !spec.is_write() || command::blocking::timeout_ms(spec, args).is_none() {
-            return None;
+            return false;
         }
         let wanted = match spec.group {
             Group::List => Kind::List,
@@ -160,23 +160,27 @@ impl Wakeups<'_> {
             _ => Kind::Stream,
         };
         let spare = BACKLOG_MIN + self.proposals.batches().map(|it| it.waiters.len() as u64).sum::<u64>();
-        // A transaction that has taken the last element may yet be rolled back.
-        let is_locked = self.machine.is_locked(&Op::Command(invocation.clone()));
-        let db = view(self.machine, database)?;
-        let awaited = Vec::from_iter(awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args)));
-        let is_contended = awaited.iter().any(|(key, condition)| {
-            self.wait_queue.is_contended((database, key), condition, spare, || available(&db, key, condition))
+        let Some(db) = view(self.machine, database) else { return false };
+        let mut awaited = awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args));
+        let is_contended = awaited.any(|(key, condition)| {
+            let elements = || available(&db, key, &condition);
+            self.wait_queue.is_contended((database, key), &condition, spare, elements)
         });
-        if !is_contended || spec.keys(args).iter().any(|key| db.kind(key).is_some_and(|kind| kind != wanted))
-        {
-            return None;
-        }
-        let has_elements = awaited.iter().any(|(key, condition)| available(&db, key, condition) > 0);
-        Some(if has_elements || is_locked { QUEUED_REPLY } else { NIL_REPLY })
+        is_contended && spec.keys(args).iter().all(|key| db.kind(key).is_none_or(|kind| kind == wanted))
+    }
+
+    /// Whether a pop's keys have nothing for it, and no transaction holds them. A transaction that has taken
+    /// the last element may yet be rolled back.
+    fn is_empty_for(&mut self, pop: &Invocation<'_>) -> bool {
+        let Invocation { spec, database, ref args, .. } = *pop;
+        let mut awaited = awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args));
+        !self.machine.is_locked(&Op::Command(pop.clone()))
+            && view(self.machine, database)
+                .is_some_and(|db| awaited.all(|(key, condition)| available(&db, key, &condition) == 0))
     }
 
     /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must wait. A probe
-    /// whose keys seem to be empty gets no reply here, because only a read can prove that.
+    /// that needn't queue, and whose keys seem to be empty, gets no reply here and is executed as a read.
     pub(super) fn answer_probe(&mut self, mut query: &[u8]) -> Option<&'static [u8]> {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
         if !invocation.spec.is_write() {
@@ -185,9 +189,11 @@ impl Wakeups<'_> {
         if !self.is_serving {
             return Some(ATTEMPT_REPLY);
         }
+        if self.must_queue(&invocation) {
+            return Some(if self.is_empty_for(&invocation) { NIL_REPLY } else { QUEUED_REPLY });
+        }
         let time = self.machine.time();
-        self.pop_queueing_reply(&invocation)
-            .or_else(|| (!finds_nothing(self.machine, &invocation, time)).then_some(ATTEMPT_REPLY))
+        (!finds_nothing(self.machine, &invocation, time)).then_some(ATTEMPT_REPLY)
     }
 
     /// Wakes this node's first consumers of the keys that the open batch pushes to, and adds them to `woken`.

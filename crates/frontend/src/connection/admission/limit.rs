@@ -3,6 +3,9 @@
 //! The mean latency is the mean load divided by the throughput (Little's law). Unlike the measured latency of
 //! answered commands, this figure includes commands that are stuck. Under overload the latency grows with the
 //! load, so the limit is multiplied by `target / latency`.
+//!
+//! The latency alone can't tell a slow engine from a slow network, which needs a high limit. But only a slow
+//! engine has long flushes, during which it sends no heartbeat. So long flushes lower the limit too.
 
 use base::{Duration, Time};
 use env::api::AdmissionLimits;
@@ -10,6 +13,8 @@ use env::api::AdmissionLimits;
 /// The target latency is this delay plus twice the latency at rest.
 const QUEUEING_DELAY: Duration = Duration::from_millis(60);
 const TARGET_MAX: Duration = Duration::from_millis(800);
+/// The time that a flush may take under load. The shortest election timeout is three times as long.
+const FLUSH_TIME_MAX: Duration = Duration::from_millis(100);
 /// The range of the interval between two adaptations of the limit.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -26,6 +31,8 @@ pub(super) struct Limit {
     answered_cost: u64,
     /// The integral of the load over time, in microseconds.
     load_us: u64,
+    /// The longest time between two flushes under load.
+    longest_flush: Duration,
 }
 
 impl Limit {
@@ -38,7 +45,11 @@ impl Limit {
         self.value
     }
 
+    /// Records the load during the time between two flushes.
     pub(super) fn record_load(&mut self, load: u64, duration: Duration) {
+        if load > 0 {
+            self.longest_flush = self.longest_flush.max(duration);
+        }
         self.peak_load = self.peak_load.max(load);
         self.load_us += load * duration.as_micros() as u64;
     }
@@ -69,7 +80,9 @@ impl Limit {
             // The additive term lets the gateways of one cluster converge to equal limits.
             false => self.value * target.as_micros() as u64 / latency_us + min / 4,
         };
-        self.value = wanted.clamp(self.value / 2, self.value * 2).clamp(min, max);
+        let flush_us = (std::mem::take(&mut self.longest_flush).as_micros() as u64).max(1);
+        let bearable = self.value * FLUSH_TIME_MAX.as_micros() as u64 / flush_us;
+        self.value = wanted.min(bearable).clamp(self.value / 2, self.value * 2).clamp(min, max);
     }
 }
 
@@ -84,7 +97,9 @@ mod tests {
         let latency_ms = |load: u64| rest_ms.max(load * 1000 / per_second);
         while now < Time::ZERO + Duration::from_secs(60) {
             let latency = Duration::from_millis(latency_ms(limit.value));
-            limit.record_load(limit.value, latency);
+            // The replies of distant nodes arrive over several ticks.
+            let flushes = rest_ms.div_ceil(25) as u32;
+            (0..flushes).for_each(|_| limit.record_load(limit.value, latency / flushes));
             limit.record_answer(limit.value);
             now = now + latency;
             limit.adapt(now);
@@ -103,5 +118,10 @@ mod tests {
     #[test]
     fn a_slow_network_is_no_overload() {
         assert!(settle(10_000, 300).1 >= 10_000);
+    }
+
+    #[test]
+    fn a_slow_engine_is_no_slow_network() {
+        assert_eq!(settle(1000, 1).0, AdmissionLimits::default().min);
     }
 }

@@ -67,6 +67,7 @@ pub mod table;
 /// Trigonometric functions that give identical results on every machine.
 mod trigonometry;
 /// Estimates of how much data a command walks over.
+pub mod unchanging;
 pub mod work;
 
 pub use charges::is_bounded;

@@ -21,6 +21,8 @@
 //!
 //! - A local read or a split local read requires that no lock and no pending command of the connection is in
 //!   the way. A follower read of several shards requires that one other node leads them all.
+//! - A small EXEC that only reads is a local read too (`multi::local_read`), and so is a write that would
+//!   change nothing (`unchanging_write`).
 //! - The leader executes a quorum read at once or at the read's place in the log, so that the read also sees
 //!   its connection's earlier writes.
 //! - A pipeline transaction begins at the first write, cross-shard read, or read of another node's shard.
@@ -90,7 +92,8 @@ mod pipeline;
 pub(crate) mod read;
 mod restore;
 pub(crate) mod route;
-mod split_read;
+pub(crate) mod split_read;
+mod unchanging_write;
 
 impl Connections {
     /// The connection's user, unless it is unrestricted.
@@ -236,8 +239,10 @@ impl Frontend<'_> {
             None if is_routed => Some(&route_command(self.raft, index, spec, args)),
             None => None,
         };
+        let unchanging = route.and_then(|route| self.begin_unchanging_write(connection, spec, args, route));
+        let is_direct = is_queued || unchanging.is_some();
         let path =
-            if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route, may_wait) };
+            if is_direct { Path::Direct } else { self.choose_path(connection, spec, args, route, may_wait) };
         if path == Path::Wait {
             self.connections.suspend(connection);
             return false;
@@ -274,7 +279,10 @@ impl Frontend<'_> {
         let Some(route) = route else {
             return self.sync_and_dispatch_keyless(connection, spec, args, path, may_wait);
         };
-        if path == Path::Collect {
+        if let Some((read, reply)) = unchanging {
+            let write = |_: &mut _, _: &mut _, out: &mut Vec<u8>| out.extend_from_slice(reply);
+            self.shard_reader().reply_to_local_read(connection, args, &[read], write);
+        } else if path == Path::Collect {
             self.collect_keyed(connection, spec, args, route);
         } else if !self.dispatch_keyed(connection, spec, args, route) {
             self.env.counters_mut().commands -= 1;
@@ -329,13 +337,23 @@ impl Frontend<'_> {
                 return true;
             }
         };
+        // Only a count that is taken at once can join held replies.
+        let is_counted =
+            spec.id == id::DBSIZE && self.connections.at(connection).is_some_and(Client::has_held_replies);
+        if is_counted && !self.scatterer().count_at_once(connection, spec, args) {
+            self.env.counters_mut().commands -= 1;
+            self.connections.suspend(connection);
+            return false;
+        }
         if self.connections.at(connection).is_some_and(|client| !client.reroute.has_backlog()) {
             if !self.state.monitors.is_empty() {
                 self.monitoring().feed(connection, spec, args);
             }
             audit(self.connections, self.env, connection, spec, args);
         }
-        self.dispatch_keyless(connection, spec, args, path);
+        if !is_counted {
+            self.dispatch_keyless(connection, spec, args, path);
+        }
         if is_unconfirmed {
             record_unconfirmed_selection(self.connections, self.raft, connection, args[1]);
         }

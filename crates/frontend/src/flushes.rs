@@ -20,6 +20,7 @@ use command::{Spec, id};
 use env::Env;
 use env::request::{ReplyTicket, Waiter};
 use multiraft::MultiRaft;
+use shard::scripting::effects::ScriptEffects;
 use shard::state_machine::flush_marks::{FlushMark, shard_of_marks};
 
 /// How long a running gateway has to drop a flush's indexes before the shard's leader does, and the interval
@@ -64,12 +65,18 @@ impl Flusher<'_> {
         }
     }
 
-    /// Replies to an optimistic request that has committed. If its scripts have `flushed` databases, their
-    /// indexes are dropped first.
+    /// Replies to an optimistic request that has committed. If the `effects` of its scripts include
+    /// flushes, the indexes of those databases are dropped first.
     #[inline]
-    pub(crate) fn reply_executed(&mut self, ticket: ReplyTicket, reply: &[u8], flushed: &OrdSet<DatabaseId>) {
+    pub(crate) fn reply_executed(
+        &mut self,
+        ticket: ReplyTicket,
+        reply: &[u8],
+        effects: &[Option<Box<ScriptEffects>>],
+    ) {
         self.connections.prevent_reroute(ticket, reply);
-        match indexes_flushed_by_script(self.env, self.raft, flushed) {
+        let flushed = effects.iter().flatten().flat_map(|own| own.flushed.iter().copied()).collect();
+        match indexes_flushed_by_script(self.env, self.raft, &flushed) {
             Some(change) => {
                 self.changer().drop_after_deletion(ticket, change, Some(Bytes::copy_from_slice(reply)))
             }

@@ -7,6 +7,7 @@
 //! - If a command is a script or must see keys of several shards at once, all commands run on the gateway as
 //!   one optimistic transaction.
 //! - A small transaction without WATCH may instead be a part of its connection's pipeline (`collect`).
+//! - A small transaction that only reads shards that this node leads is executed at once (`local_read`).
 //!
 //! *Gateway commands*, which need no shard (PING, CLIENT …), run on the gateway after the commands on keys
 //! have committed, one after the other. `order` refuses a transaction if this reordering would change its
@@ -35,6 +36,7 @@ mod collect;
 mod conflicts;
 mod effects;
 mod exec;
+mod local_read;
 mod order;
 pub(crate) mod plan;
 mod reply;

@@ -56,6 +56,10 @@ impl needs::Replicas for LentReplicas {
         machine.ok()
     }
 
+    fn leads(&self, group: GroupId) -> bool {
+        self.replicas.borrow().is_serving(group)
+    }
+
     fn prefetch(&self, keys: &mut dyn Iterator<Item = (GroupId, DatabaseId, &[u8])>) {
         let replicas = self.replicas.borrow();
         let keyspace_of = |group| replicas.get(group)?.machine.keyspace();

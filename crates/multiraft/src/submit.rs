@@ -14,6 +14,7 @@ use crate::shared::Context;
 use base::database::Database;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
+use catalog::state::databases::is_available;
 use command::Spec;
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
@@ -36,6 +37,12 @@ pub struct LocalRead {
 }
 
 impl LocalRead {
+    /// The group that has given the permission.
+    #[inline]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
     /// Whether the read's reply may be sent at once. Otherwise the reply must pass
     /// [`MultiRaft::hold_replies`].
     #[inline]
@@ -150,20 +157,7 @@ impl MultiRaft {
         yields: &mut bool,
     ) -> Option<LocalRead> {
         let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
-        if replica.locks().blocks_read(invocation) || replica.wait_queue.yields_to_waiter(invocation, yields)
-        {
-            return None;
-        }
-        let machine = &replica.machine;
-        let may_be_misrouted = machine.ownership().is_some() || invocation.epoch < machine.mapping().newest();
-        if may_be_misrouted && machine.routing_error(&Op::Command(invocation.clone())).is_some() {
-            return None;
-        }
-        if machine.is_cold_command(invocation) {
-            return None;
-        }
-        if replica.machine.is_long_command(invocation, io.env.config().inline_work_bytes_max) {
-            *yields = true;
+        if !can_read_at_once(replica, io.env, invocation, yields) {
             return None;
         }
         LocalRead::begin(replica, &mut self.shared.context(io), invocation.spec)
@@ -183,6 +177,34 @@ impl MultiRaft {
         replica.machine.set_clock(env.wall());
         replica.machine.read(invocation, self.shared.seeded_read_input(env, read.time, seed), out);
         self.shared.observers.collect_events(env, &mut replica.machine);
+    }
+
+    /// The fast path for a write that would change nothing: returns the permission to answer the write like a
+    /// local read, and its reply. A write that the shard might refuse takes the usual path, and gets its error.
+    pub fn begin_unchanging_write(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        write: &Invocation<'_>,
+    ) -> Option<(LocalRead, &'static [u8])> {
+        if is_available(write.database) || io.env.disk().is_full() || self.memory_view().is_out_of_memory() {
+            return None;
+        }
+        let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
+        if !can_read_at_once(replica, io.env, write, &mut false)
+            || replica.machine.checks_routing()
+                && replica.machine.routing_error(&Op::Command(write.clone())).is_some()
+        {
+            return None;
+        }
+        let cx = &mut self.shared.context(io);
+        let time = replica.read_time(cx, || false)?;
+        replica.machine.set_clock(cx.env.wall());
+        let mut db = replica.machine.keyspace_mut()?.database(write.database, time);
+        let reply = command::unchanging::reply(write.spec, &write.args, &db)?;
+        base::mark!("unchanging_write_is_a_read");
+        db.touch(write.args[1]);
+        Some((LocalRead { group, time, round: cx.confirm(group, &mut replica.raft) }, reply))
     }
 
     /// The fast path for DBSIZE: counts a shard's keys, if the local replica leads and nothing blocks the
@@ -219,6 +241,23 @@ impl MultiRaft {
         let read = LocalRead::begin(replica, &mut self.shared.context(io), invocation.spec)?;
         Some((read, replica.machine.keyspace_mut()?.database(invocation.database, read.time).len()))
     }
+}
+
+/// Whether nothing keeps a leader from reading a command's keys now. Sets `yields` like `begin_local_read`.
+#[inline(always)]
+fn can_read_at_once(replica: &mut Replica, env: &Env, command: &Invocation<'_>, yields: &mut bool) -> bool {
+    if replica.locks().blocks_read(command) || replica.wait_queue.yields_to_waiter(command, yields) {
+        return false;
+    }
+    let machine = &mut replica.machine;
+    let may_be_misrouted = machine.ownership().is_some() || command.epoch < machine.mapping().newest();
+    if may_be_misrouted && machine.routing_error(&Op::Command(command.clone())).is_some()
+        || machine.is_cold_command(command)
+    {
+        return false;
+    }
+    *yields = machine.is_long_command(command, env.config().inline_work_bytes_max);
+    !*yields
 }
 
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the

@@ -5,7 +5,7 @@
 //!
 //! `step` defines the steps to run, `execute` runs them, and `host` serves `redis.call`. `effects` and
 //! `call_log` record a script's side effects. `read_ahead` guesses which keys a paused script needs next.
-//! `flush` runs FLUSHDB and FLUSHALL.
+//! `flush` runs FLUSHDB and FLUSHALL. `long_scripts` spares the engine scripts that it would only give up on.
 
 use crate::errors::RequestError;
 use crate::workspace::needs::{Needs, Supplies};
@@ -27,6 +27,7 @@ pub mod effects;
 pub mod execute;
 mod flush;
 pub mod host;
+mod long_scripts;
 mod read_ahead;
 pub mod step;
 
@@ -39,6 +40,7 @@ pub struct ScriptRunner {
     interpreter: Interpreter<ScriptHost>,
     /// The instructions that the runner's scripts have spent.
     spent: u64,
+    long_scripts: long_scripts::LongScripts,
 }
 
 /// A task for a `ScriptRunner`.
@@ -121,7 +123,7 @@ pub type PausedExecution = Coroutine<Supplies, Needs, (Box<Workspace>, Execution
 impl ScriptRunner {
     /// A runner for the engine's thread, which stops a script before any step that could stall the engine.
     pub fn for_engine() -> Self {
-        Self { interpreter: Interpreter::for_short_scripts(), spent: 0 }
+        Self { interpreter: Interpreter::for_short_scripts(), spent: 0, long_scripts: Default::default() }
     }
 }
 

@@ -9,7 +9,7 @@
 //! lacking, the command halts with `Halt::Missing`, and may run again once the key is supplied. A command on
 //! a large value of another node is sent to that node (`remote`, `evaluate`). KEYS, SCAN and DBSIZE are sent
 //! to the shards' leaders (`listing`). `flush` empties a database. A script's read of a local replica loads
-//! nothing (`in_place`).
+//! nothing (`in_place`), and a script's large result is logged as the command that computes it (`replay`).
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
@@ -51,6 +51,7 @@ mod page;
 pub mod read_plan;
 pub mod read_set;
 mod remote;
+mod replay;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -99,6 +100,8 @@ struct ExecutionState {
     /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests. A
     /// repeated command gets the same answer, and is validated only once.
     listings: OrdMap<Question, (GroupId, (OwnedInvocation, UnixMillis, u64))>,
+    /// The number of keys that the shards have counted in each database.
+    stored_counts: OrdMap<DatabaseId, u64>,
     /// The size of the messages, emitted commands and partial results that wait for the commit.
     effect_bytes: usize,
     /// The commands that each shard executes in the commit of a job's page.
@@ -191,6 +194,7 @@ impl ExecutionState {
             keyspace,
             writes,
             listings: OrdMap::new(),
+            stored_counts: OrdMap::new(),
             effect_bytes: 0,
             deferred: Vec::new(),
             checkpoint: None,
@@ -241,8 +245,8 @@ impl Workspace {
         workspace.sub_transactions().into_values().next()
     }
 
-    /// Gives up all values, so that no further command can run. The record of the accessed keys stays.
-    /// Returns the values that local shards have shared with the workspace, each with its group.
+    /// Gives up the workspace's keyspace, so that no further command can run. The record of the accessed keys
+    /// stays. Returns the collections that local shards have shared with the workspace, each with its group.
     pub fn release_values(&mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
         // Drop the keyspace first, so that a shard taking a value back sees whether it is still shared.
         self.execution.keyspace = Keyspace::without_slots(self.layout.hash_key);
@@ -283,6 +287,11 @@ impl Workspace {
     /// The databases whose keys the execution has listed or counted.
     pub fn listed_databases(&self) -> impl Iterator<Item = DatabaseId> {
         self.execution.listings.values().map(|(_, (command, ..))| command.database)
+    }
+
+    /// Whether the execution has listed or counted any database's keys.
+    pub(crate) fn has_listings(&self) -> bool {
+        !self.execution.listings.is_empty()
     }
 
     pub(crate) fn reads_ahead(&self) -> bool {
@@ -330,7 +339,7 @@ impl Workspace {
     ) -> Result<(), Halt> {
         let Invocation { spec, database, protocol, args, .. } = invocation;
         if spec.scope != Scope::Keys {
-            return self.run_listing(invocation, out);
+            return self.run_listing(invocation, replicas, out);
         }
         if let Some(error) = modes::workspace_rejection(*database, spec, args) {
             Writer::new(out, *protocol).error(error);
@@ -595,7 +604,7 @@ impl Workspace {
             parts.entry(*group).or_default().listings.push(listing.clone());
         }
         parts.values_mut().for_each(SubTransaction::check_absence_at_counts);
-        for (group, command) in &self.execution.deferred {
+        for (group, command) in self.execution.deferred.iter().chain(self.execution.writes.replayed()) {
             parts.entry(*group).or_default().commands.push(command.clone());
         }
         for flush in self.execution.writes.flushes() {
@@ -603,8 +612,10 @@ impl Workspace {
                 parts.entry(group).or_default().commands.push(flush.clone());
             }
         }
+        let bytes_per_shard = self.execution.writes.stored_bytes() / parts.len().max(1);
         for (group, mutation) in self.execution.writes.iter() {
             let part = parts.entry(group).or_default();
+            part.reserve(bytes_per_shard);
             part.push(mutation);
             part.grows = self.execution.grows;
         }

@@ -9,7 +9,7 @@ use crate::charges::contiguous;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
-use base::database::{Database, EventClass, Expiry};
+use base::database::{Database, EventClass, Expiry, StringRef};
 use base::meter::Meter;
 pub use encoding::SPARSE_BYTES_MAX;
 use encoding::{DENSE_BYTES, Sketch};
@@ -117,6 +117,16 @@ fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {
     }
     c.reply.integer(i64::from(changed));
     Ok(())
+}
+
+/// Whether `key` holds a sketch that none of the `elements` would change.
+pub(crate) fn has_counted(db: &dyn Database, key: &[u8], elements: &[&[u8]]) -> bool {
+    let Ok(Some(StringRef::Contiguous(bytes))) = db.string(key) else { return false };
+    let mut updates = elements.iter().map(|element| encoding::register_and_value(element));
+    Sketch::read(bytes.into()).is_ok_and(|mut sketch| match sketch.is_dense() {
+        true => updates.all(|(register, value)| sketch.dense(register) >= value),
+        false => updates.all(|(register, value)| matches!(sketch.raise(register, value), Ok(false))),
+    })
 }
 
 fn pfcount(c: &mut Context<'_>) -> Result<(), Error> {

@@ -41,6 +41,7 @@ impl Coordinator {
         // A single query to a single shard is already atomic.
         let is_valid = txn.attempt.queries <= 1
             && workspace.key_count() == txn.attempt.queried_keys
+            && !workspace.has_counted_in_place()
             && txn.expiring_hashes.is_empty()
             && !txn.conditions.is_tracking;
         let is_valid = is_valid || base::bug!(io.env.config().bugs.peeks_skip_validation);

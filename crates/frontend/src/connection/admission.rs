@@ -48,6 +48,9 @@ const SHARDS_PER_COST: u64 = 64;
 const LOADED_BYTES_PER_COST: u64 = 2 << 10;
 /// A connection's replies need no reservation up to this size, or up to 1/256 of the budget if that is less.
 pub(super) const SMALL_REPLY_BYTES_MAX: u64 = 32 << 10;
+/// A flush admits no more commands once their immediate replies have this size. The replies are then still in
+/// the CPU cache when they are sent.
+const FLUSH_REPLY_BYTES_MAX: usize = 512 << 10;
 /// After this long without a reply, a connection's commands stop counting as load. They are presumably
 /// waiting for something else, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,6 +62,8 @@ pub(super) struct Admission {
     budgets: Budgets,
     /// The cost of the commands that count only until this flush ends, for each of `Class::COSTS`.
     flush_costs: [Reservation; 3],
+    /// The size of the replies that the commands of this flush have got at once.
+    flush_reply_bytes: usize,
     /// The connection that is being resumed from an admission queue, and the class of that queue.
     admitted: Option<(ConnectionId, Class)>,
     input_turn: Option<input::InputTurn>,
@@ -191,6 +196,7 @@ impl Admission {
     /// Releases the cost of the commands that count for one flush only, and adapts the load limit.
     pub(super) fn end_flush(&mut self, now: Time, has_output: bool) {
         self.is_count_due |= has_output && !self.has_room(Class::SlowOutput);
+        self.flush_reply_bytes = 0;
         let costs = Class::COSTS.into_iter().zip(&mut self.flush_costs);
         let cost = costs.map(|(class, cost)| self.budgets[class].resize(cost, 0)).sum();
         // Only while clients wait does the time between two flushes measure work, and not idleness.
@@ -243,7 +249,8 @@ impl Admission {
         let (budget, limit) = (&self.budgets[class], self.limit.value());
         match class {
             Class::SmallCost | Class::OtherCost | Class::ColdCost => {
-                self.load() < limit || budget.used() < limit.div_ceil(RESERVED_SHARE)
+                (self.load() < limit || budget.used() < limit.div_ceil(RESERVED_SHARE))
+                    && self.flush_reply_bytes < FLUSH_REPLY_BYTES_MAX
             }
             Class::Input => budget.has_room() || self.input_turn.is_none(),
             Class::SlowOutput => budget.has_room() && self.budgets[Class::Output].has_room(),
@@ -398,6 +405,11 @@ impl Admitter<'_> {
         let Some(client) = clients[connection.index()].as_deref_mut() else { return };
         if let super::ReplyState::Replied { bytes, .. } = client.reply_state {
             memory.unchecked_bytes += bytes as u64;
+            // A held reply isn't sent in this flush.
+            admission.flush_reply_bytes += if client.has_held_replies() { 0 } else { bytes };
+            if admission.flush_reply_bytes >= FLUSH_REPLY_BYTES_MAX {
+                turn.cost_left = 0;
+            }
         }
         if !needs_admission(client.current) {
             return;

@@ -8,6 +8,7 @@
 //! Invariant: a read that follows a run is held too, and runs are released in order. So when a run is
 //! repeated, no later read has shown the client an older state.
 
+use super::output::OUTPUT_REUSE_BYTES_MAX;
 use super::{Batch, Client, Connections, QueuedReply, ReplyBuf, ReplyMode, ReplyState, mark_dirty};
 use env::request::{ConnectionId, ReplyTicket};
 use shard::error_counts::count_error;
@@ -40,6 +41,11 @@ impl Client {
         (self.has_held_replies() || self.pending() == 0) && self.held_pushes.is_none()
     }
 
+    /// The ticket of the last replies that wait for a confirmation.
+    pub(crate) fn last_held(&self) -> Option<ReplyTicket> {
+        self.runs.back().map(|run| run.ticket)
+    }
+
     /// The memory of the held replies.
     pub(super) fn held_bytes(&self) -> usize {
         self.runs.iter().map(|run| run.replies.capacity()).sum()
@@ -70,18 +76,20 @@ impl Connections {
             return None;
         }
         // Only input that arrived together shares a run. A run that kept growing might never be confirmed.
-        let continues_run = client.runs.back().is_some_and(|Run { ticket, .. }| {
-            ticket.sequence() + 1 == client.next_sequence() && ticket.since() == client.arrived
+        // A large run ends too, because growing would copy its replies.
+        let continues_run = client.runs.back().is_some_and(|Run { ticket, replies, .. }| {
+            ticket.sequence() + 1 == client.next_sequence()
+                && ticket.since() == client.arrived
+                && replies.len() < OUTPUT_REUSE_BYTES_MAX
         });
+        let withheld = client.withheld;
         let new_ticket = (!continues_run).then(|| self.ticket(connection, None));
         let client = self.clients[connection.index()].as_deref_mut()?;
         if let Some(ticket) = new_ticket {
-            client.runs.push_back(Run {
-                ticket,
-                rounds_left: 0,
-                reads: 0,
-                replies: Vec::with_capacity(RUN_BYTES),
-            });
+            let mut replies = Vec::with_capacity(RUN_BYTES);
+            withheld.write(&mut replies);
+            client.queued_bytes += replies.len();
+            client.runs.push_back(Run { ticket, rounds_left: 0, reads: 0, replies });
         }
         let run = client.runs.back_mut()?;
         let (ticket, before) = (run.ticket, run.replies.len());

@@ -3,8 +3,9 @@
 //! The parts are sent together and in order, once all are ready. A push goes before or after the whole reply,
 //! never between its parts.
 
+use super::output::OUTPUT_REUSE_BYTES_MAX;
 use super::{Client, Connections, QueuedReply, ReplyBuf, ReplyMode, ReplyState, mark_dirty};
-use base::{Duration, invariant};
+use base::{Duration, Time, invariant};
 use command::Spec;
 use env::request::{ConnectionId, ReplyTicket};
 use shard::error_counts::count_error;
@@ -108,10 +109,20 @@ impl Connections {
 
     /// Records the statistics of one command of an EXEC whose reply is built all at once.
     pub(crate) fn record_queued(&mut self, exec: ReplyTicket, spec: &'static Spec, reply: &[u8]) {
+        self.record_queued_since(exec.since(), spec, reply);
+    }
+
+    /// Like `record_queued`, for an EXEC that is answered while it is dispatched.
+    pub(crate) fn record_immediate_part(&mut self, exec: ConnectionId, spec: &'static Spec, reply: &[u8]) {
+        if let Some(arrived) = self.at(exec).map(Client::arrived) {
+            self.record_queued_since(arrived, spec, reply);
+        }
+    }
+
+    fn record_queued_since(&mut self, since: Time, spec: &'static Spec, reply: &[u8]) {
         let (clock, now) = (self.clock, self.now);
         count_error(&mut self.errors, reply);
-        self.stats
-            .record_call(spec, now.since(exec.since()), reply.first() == Some(&b'-'), || clock.read(now));
+        self.stats.record_call(spec, now.since(since), reply.first() == Some(&b'-'), || clock.read(now));
     }
 
     fn record_part(&mut self, parts: &MultipartReply, spec: &'static Spec, failed: bool) {
@@ -208,7 +219,8 @@ impl Client {
         {
             if count > 1 {
                 // A buffer that grew with each part could take twice the size of a large reply.
-                self.output.reserve(self.queue.range(..count).map(QueuedReply::bytes).sum());
+                let sizes = self.queue.range(..count).map(QueuedReply::bytes);
+                self.output.reserve(sizes.filter(|bytes| *bytes < OUTPUT_REUSE_BYTES_MAX).sum());
             }
             for entry in self.queue.drain(..count) {
                 let QueuedReply::Ready { reply, tracked, .. } = entry else {
@@ -217,7 +229,11 @@ impl Client {
                 self.first += 1;
                 self.tracked -= u32::from(tracked);
                 self.queued_bytes -= reply.len();
-                self.output.extend_from_slice(&reply);
+                if reply.len() < OUTPUT_REUSE_BYTES_MAX {
+                    self.output.extend_from_slice(&reply);
+                } else {
+                    self.shared.push_buffer(&mut self.output, reply.into_vec());
+                }
             }
         }
         if self.queue.is_empty() {

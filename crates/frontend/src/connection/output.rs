@@ -5,8 +5,9 @@ use base::Outbox;
 use bytes::Bytes;
 use env::api::{Effect, OutputLimits};
 
-/// An output buffer with less content than this is reused for the next replies.
-const OUTPUT_REUSE_BYTES_MAX: usize = 64 << 10;
+/// An output buffer with less content than this is reused for the next replies. A larger buffer is moved to
+/// the driver instead of being copied.
+pub(super) const OUTPUT_REUSE_BYTES_MAX: usize = 64 << 10;
 
 /// One flush copies at most this much output, and moves the remaining buffers. Copying the output of
 /// thousands of clients would double its memory.

@@ -1,5 +1,5 @@
-//! Output of a message to many subscribers. All subscribers share one buffer, so the message's memory doesn't
-//! grow with their number.
+//! Output that isn't copied into its client's buffer: a large reply, or a message to many subscribers. All
+//! subscribers share one buffer, so the message's memory doesn't grow with their number.
 
 use super::{Connections, mark_dirty};
 use bytes::Bytes;
@@ -66,6 +66,23 @@ impl SharedOutput {
         }
     }
 
+    /// Appends a large reply to the client's `output` without copying the reply.
+    pub(super) fn push_buffer(&mut self, output: &mut Vec<u8>, reply: Vec<u8>) {
+        let capacity = reply.capacity();
+        let end = self.push_after(output, reply.into());
+        self.buffers.push_back((end, capacity));
+        self.buffer_bytes += capacity;
+    }
+
+    /// Queues the client's `output` and then `piece`. Returns where the piece ends in the client's output.
+    fn push_after(&mut self, output: &mut Vec<u8>, piece: Bytes) -> u64 {
+        if !output.is_empty() {
+            self.push(super::output::take_output(output));
+        }
+        self.push(piece);
+        self.flushed_bytes + self.piece_bytes as u64
+    }
+
     fn push(&mut self, piece: Bytes) {
         self.piece_bytes += piece.len();
         self.pieces.push(piece);
@@ -104,11 +121,8 @@ impl Connections {
         }
         let shared = &mut client.shared;
         shared.forget_sent(client.backlog);
-        if !client.output.is_empty() {
-            shared.push(super::output::take_output(&mut client.output));
-        }
-        shared.push(message.clone());
-        shared.messages.push_back((shared.flushed_bytes + shared.piece_bytes as u64, message.len()));
+        let end = shared.push_after(&mut client.output, message.clone());
+        shared.messages.push_back((end, message.len()));
         shared.message_bytes += message.len();
         mark_dirty(&mut self.dirty, client, connection);
     }

@@ -47,7 +47,8 @@ impl Withheld {
         })
     }
 
-    fn write(self, out: &mut Vec<u8>) {
+    /// Appends the withheld replies to `out`.
+    pub(super) fn write(self, out: &mut Vec<u8>) {
         (0..u8::from(self.has_watch) + u8::from(self.has_multi)).for_each(|_| out.extend_from_slice(OK));
         (0..self.queued).for_each(|_| out.extend_from_slice(QUEUED));
     }

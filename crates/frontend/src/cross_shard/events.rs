@@ -44,7 +44,7 @@ impl Frontend<'_> {
                 self.invalidator().track_script_accesses(client, read, written)
             }
             Event::Question { id, args, protocol } => self.handle_script_question(id, &args, protocol),
-            Event::ScriptEffects(effects) => self.emit_script_effects(None, *effects),
+            Event::ScriptEffects(effects) => self.emit_script_effects(None, effects),
         }
     }
 
@@ -53,8 +53,7 @@ impl Frontend<'_> {
             (OccOwner::Client(ticket), Ok(results)) => {
                 let none = StepResult::default();
                 let StepResult { reply, effects, .. } = results.first().unwrap_or(&none);
-                let flushed = effects.iter().flat_map(|it| it.flushed.iter().copied()).collect();
-                self.flusher().reply_executed(ticket, reply, &flushed);
+                self.flusher().reply_executed(ticket, reply, std::slice::from_ref(effects));
                 ticket
             }
             (OccOwner::Client(ticket), Err(error)) => {
@@ -72,7 +71,7 @@ impl Frontend<'_> {
         };
         // Effects follow the reply, as in Redis. The client may receive messages that it has published.
         for effects in result.into_iter().flatten().filter_map(|result| result.effects) {
-            self.emit_script_effects(Some(ticket), *effects);
+            self.emit_script_effects(Some(ticket), effects);
         }
     }
 }

@@ -136,6 +136,9 @@ pub struct Scatterer<'a> {
 impl Scatterer<'_> {
     /// Begins a command over all shards.
     pub(crate) fn scatter(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+        if spec.id == id::DBSIZE && self.count_at_once(connection, spec, args) {
+            return;
+        }
         let shards = match self.own_shards(connection, spec, args) {
             Ok(shards) => shards,
             Err(error) => return self.reply(connection).with(|reply| reply.raw(&error.to_resp())),
@@ -150,29 +153,25 @@ impl Scatterer<'_> {
             self.connections.reply_error(connection, error);
             return;
         }
-        if spec.id == id::DBSIZE && self.count_at_once(connection, spec, args, shards.as_deref()) {
-            return;
-        }
         if let Some(scatter) = self.begin_scatter(connection, spec, args, Stage::All) {
             self.plan_scatter(scatter, shards);
         }
     }
 
-    /// Answers a DBSIZE without a scatter if this node leads `shards`, or else all groups of the database.
-    /// Returns whether it did.
-    fn count_at_once(
+    /// Answers a DBSIZE without a scatter if this node leads all groups that it counts. Returns whether it did.
+    pub(crate) fn count_at_once(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
-        shards: Option<&[GroupId]>,
     ) -> bool {
+        let Ok(shards) = self.own_shards(connection, spec, args) else { return false };
         let Self { connections, env, raft, .. } = self;
         let Some(client) = connections.at(connection) else { return false };
         let Ok(command) = invocation_in(env, raft, client.database(), client.protocol(), spec, args) else {
             return false;
         };
-        let groups = shards.map_or_else(|| raft.view().groups_of(command.database), Vec::from);
+        let groups = shards.unwrap_or_else(|| raft.view().groups_of(command.database));
         ShardReader { connections, env, raft }.count_at_local_leaders(connection, &command, &groups)
     }
 

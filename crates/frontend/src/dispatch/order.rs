@@ -59,6 +59,9 @@ impl Frontend<'_> {
         {
             return choose_path_behind_held_replies(self.raft, spec, args, route);
         }
+        if is_ordered && may_wait && spec.id == id::DBSIZE && batch == Some(Batch::Held) {
+            return Path::Direct;
+        }
         let is_open = !self.state.pipeline.is_empty();
         // Without a batch, the only pending commands are messages, which have already been published.
         let is_first = !has_pending || is_ordered && batch.is_none();

@@ -119,17 +119,12 @@ impl Frontend<'_> {
                     // No script has produced this reply, so a rejection may cause a new dispatch.
                     return self.connections.reply(ticket, reply);
                 }
-                let own = effects.as_slice().iter().take(parts).flatten();
-                self.flusher().reply_executed(
-                    ticket,
-                    reply,
-                    &own.flat_map(|it| it.flushed.iter().copied()).collect(),
-                );
+                self.flusher().reply_executed(ticket, reply, &effects.as_slice()[..parts]);
                 effects
                     .by_ref()
                     .take(parts)
                     .flatten()
-                    .for_each(|own| self.emit_script_effects(Some(ticket), *own));
+                    .for_each(|own| self.emit_script_effects(Some(ticket), own));
             }
             RequestResult::Queued { spec, reply, command } => {
                 record_if_slow(self, ticket, command);

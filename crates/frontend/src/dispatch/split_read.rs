@@ -12,12 +12,19 @@ use crate::connection::Client;
 use crate::connection::prefetch::prefetch_keys;
 use base::GroupId;
 use coordinator::split::{Split, merge};
-use env::Io;
 use env::request::ConnectionId;
 use env::trace::record::Kind;
+use env::{Env, Io};
+use multiraft::{LocalRead, MultiRaft};
 use resp::Writer;
 use shard::op::Invocation;
 use smallvec::SmallVec;
+
+/// The initial capacity for the replies of a read's parts, which spares short values any reallocation.
+const PARTS_BYTES: usize = 512;
+
+/// The permissions of the shards that one reply has read.
+pub(crate) type LocalReads = SmallVec<LocalRead, 16>;
 
 impl ShardReader<'_> {
     /// Executes a read at once if every shard can serve its part now. Returns whether it did. The connection
@@ -28,39 +35,50 @@ impl ShardReader<'_> {
         invocation: &Invocation<'_>,
         split: &Split<'_>,
     ) -> bool {
-        if !self.leads_all(connection, split.groups()) {
+        let mut reads = LocalReads::new();
+        if !self.leads_all(connection, split.groups()) || !self.begin_parts(invocation, split, &mut reads) {
             return false;
-        }
-        let mut parts = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
-        let mut reads = SmallVec::<_, 16>::new();
-        for (group, part) in split.parts(invocation) {
-            let io = &mut Io::new(self.env, self.connections);
-            let Some(read) = self.raft.begin_local_read(io, group, &part, &mut false) else { return false };
-            parts.push((group, part));
-            reads.push(read);
         }
         base::mark!("cross_shard_read_in_one_step");
         self.env.counters_mut().transactions.reads += 1;
-        prefetch_keys(self.raft, invocation.database, &invocation.args[1..]);
-        let (mut output, mut ranges) = (Vec::new(), SmallVec::<_, 16>::new());
-        for ((group, part), read) in parts.into_iter().zip(&reads) {
-            let start = output.len();
-            self.raft.run_local_read(self.env, read, &part, &mut output);
-            ranges.push((group, start..output.len()));
-            self.trace_read(connection, group, Kind::Read, 0);
-            // Each shard meters only its own part of the reply, so the total is checked here.
-            if let Err(error) = self.raft.memory().check_reply_size(self.env, output.len()) {
-                self.connections.reply_error(connection, error);
-                return true;
-            }
+        if self.env.tracer().is_on() {
+            split.groups().for_each(|group| self.trace_read(connection, group, Kind::Read, 0));
         }
-        let replies: SmallVec<_, 16> =
-            ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();
-        let Invocation { spec, protocol, .. } = *invocation;
-        self.reply_to_local_read(connection, &invocation.args, &reads, |_, _, out| {
-            merge(&split.merge, spec, protocol, &replies, 0, out)
+        self.reply_to_local_read(connection, &invocation.args, &reads, |raft, env, out| {
+            run_parts(raft, env, (invocation, split), &mut reads.iter(), out)
         });
         true
+    }
+
+    /// Adds the permission for each part of a split read to `reads`. Returns false if a shard can't serve its
+    /// part now.
+    pub(crate) fn begin_parts(
+        &mut self,
+        invocation: &Invocation<'_>,
+        split: &Split<'_>,
+        reads: &mut LocalReads,
+    ) -> bool {
+        let io = &mut Io::new(self.env, self.connections);
+        split.parts(invocation).all(|(group, part)| {
+            self.raft.begin_local_read(io, group, &part, &mut false).map(|read| reads.push(read)).is_some()
+        })
+    }
+
+    /// Counts the keys of `groups`, and adds each group's permission to `reads`. Returns `None` if a group
+    /// can't count its keys now.
+    pub(crate) fn count_keys(
+        &mut self,
+        invocation: &Invocation<'_>,
+        groups: &[GroupId],
+        reads: &mut LocalReads,
+    ) -> Option<u64> {
+        let (io, mut total) = (&mut Io::new(self.env, self.connections), 0);
+        for &group in groups {
+            let (read, count) = self.raft.count_local_keys(io, group, invocation)?;
+            total += count;
+            reads.push(read);
+        }
+        Some(total)
     }
 
     /// Answers a DBSIZE at once if each of `groups` can count its keys now. Returns whether it did.
@@ -73,13 +91,8 @@ impl ShardReader<'_> {
         if !self.leads_all(connection, groups.iter().copied()) {
             return false;
         }
-        let (mut reads, mut total) = (SmallVec::<_, 16>::new(), 0);
-        for &group in groups {
-            let io = &mut Io::new(self.env, self.connections);
-            let Some((read, count)) = self.raft.count_local_keys(io, group, invocation) else { return false };
-            total += count;
-            reads.push(read);
-        }
+        let mut reads = LocalReads::new();
+        let Some(total) = self.count_keys(invocation, groups, &mut reads) else { return false };
         base::mark!("keys_counted_in_one_step");
         self.env.counters_mut().transactions.reads += u64::from(groups.len() > 1);
         if self.env.tracer().is_on() {
@@ -99,4 +112,31 @@ impl ShardReader<'_> {
             |group| if can_hold { replicas.is_serving(group) } else { replicas.is_leased(self.env, group) },
         )
     }
+}
+
+/// Executes the parts of a split read, each with the next of `reads`, and appends the merged reply to `out`.
+pub(crate) fn run_parts<'a>(
+    raft: &mut MultiRaft,
+    env: &mut Env,
+    (invocation, split): (&Invocation<'_>, &Split<'_>),
+    reads: &mut impl Iterator<Item = &'a LocalRead>,
+    out: &mut Vec<u8>,
+) {
+    prefetch_keys(raft, invocation.database, &invocation.args[1..]);
+    let (mut output, mut ranges) = (Vec::with_capacity(PARTS_BYTES), SmallVec::<_, 16>::new());
+    let mut size_check = Ok(());
+    for ((group, part), read) in split.parts(invocation).zip(reads) {
+        if size_check.is_ok() {
+            let start = output.len();
+            raft.run_local_read(env, read, &part, &mut output);
+            ranges.push((group, start..output.len()));
+            // Each shard meters only its own part of the reply, so the total is checked here.
+            size_check = raft.memory().check_reply_size(env, output.len());
+        }
+    }
+    if let Err(error) = size_check {
+        return out.extend_from_slice(&error.to_resp());
+    }
+    let replies: SmallVec<_, 16> = ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();
+    merge(&split.merge, invocation.spec, invocation.protocol, &replies, 0, out)
 }

@@ -107,6 +107,9 @@ impl Frontend<'_> {
             self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }
+        if watched.is_empty() && self.exec_as_local_read(connection, &queued) {
+            return self.keep_held_exec(connection, queued);
+        }
         let new_scripts = scripts_to_cache(self.raft, self.coordinator, &queued);
         let ordered = match self.planner().check_order(connection, &queued) {
             Ok(ordered) => ordered,

@@ -171,7 +171,7 @@ impl Frontend<'_> {
             if let Some(change) = indexes_flushed_by_script(self.env, self.raft, &own.flushed) {
                 self.flusher().drop_unawaited(change);
             }
-            self.emit_script_effects(Some(ticket), *own);
+            self.emit_script_effects(Some(ticket), own);
         }
     }
 
@@ -219,7 +219,7 @@ impl Frontend<'_> {
             let own_effects =
                 matches!(part, ReplyPart::Shard(..)).then(|| assembly.effects.next()?).flatten();
             self.add_exec_part(&assembly, part, own_effects.as_deref(), &mut replies);
-            own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), *own));
+            own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
             if let Some(client) = self.connections.of(ticket).filter(|it| !may_overlap && it.awaits_part()) {
                 assembly.reply.outlive_command();
                 client.suspend();

@@ -13,7 +13,7 @@ use shard::scripting::effects::{Published, ScriptEffects};
 
 impl Frontend<'_> {
     /// Emits a script's side effects after its commit. `ticket` identifies the script's client, if any.
-    pub(crate) fn emit_script_effects(&mut self, ticket: Option<ReplyTicket>, effects: ScriptEffects) {
+    pub(crate) fn emit_script_effects(&mut self, ticket: Option<ReplyTicket>, effects: Box<ScriptEffects>) {
         self.monitoring().report_script_calls(effects.calls);
         // If the client has disconnected, its connection id may belong to another client by now.
         if let Some(ticket) = ticket.filter(|ticket| self.connections.of(*ticket).is_some()) {

@@ -8,13 +8,16 @@ use node::wire::PeerMessage;
 const MS: Duration = Duration::from_millis(1);
 
 /// One request for each path of reads. `a` is on the last shard, and `b` on the first.
-const READS: [&str; 7] = [
+const READS: [&str; 10] = [
     "GET a",
     "GET a; GET b; PING; STRLEN a",
     "MGET a b",
     "MULTI; GET a; EXEC",
+    "MULTI; MGET a b; DBSIZE; GET b; EXEC",
     "EVAL_RO return(redis.call('GET',KEYS[1])) 1 a",
+    "EVAL_RO return(redis.call('DBSIZE')) 0",
     "DBSIZE",
+    "GET a; DBSIZE; DBSIZE; GET b",
     "FT.SEARCH all * NOCONTENT",
 ];
 
@@ -80,6 +83,24 @@ fn reads_of_a_deposed_leader_are_repeated_at_the_next() {
         assert_eq!(replies, converse(&mut world, writer, read), "{read}");
         assert_ne!(replies, before);
     }
+}
+
+#[test]
+fn write_that_changes_nothing_at_a_deposed_leader_is_repeated_at_the_next() {
+    let _mark = base::marks::expect("unchanging_write_is_a_read");
+    let (mut world, client) = cluster();
+    let other = world.connect(2);
+    assert_eq!(converse(&mut world, client, "PFADD visitors ann"), ":1");
+    world.isolate(1);
+    world.member(1).paused = true;
+    world.run_for(MS * 1_200);
+    assert_eq!(converse(&mut world, other, "DEL visitors"), ":1");
+    world.member(1).drop_peer_frames();
+    world.send(client, &pipeline("PFADD visitors ann"));
+    world.heal();
+    world.member(1).paused = false;
+    world.run_for(MS * 1_000);
+    assert_eq!(receive_line(&mut world, client), ":1");
 }
 
 /// The reply to a read that reaches a deposed leader just before the acknowledgements of its last round.

@@ -448,11 +448,12 @@ fn read_is_not_starved_by_transactions() {
     world.member(1).disk_hangs = true;
     assert_eq!(world.exchange(first, b"MSETEX 2 a 1 b 1\r\n"), "");
     assert_eq!(world.exchange(second, b"MSETEX 2 a 2 b 2\r\n"), "");
-    // Not MGET, which reads the state before all three at once, under the leases.
-    assert_eq!(world.exchange(reader, b"MULTI\r\nGET a\r\nGET b\r\nEXEC\r\n"), "");
+    // Without the PING, the transaction would be a local read, which sees the state before all three.
+    assert_eq!(world.exchange(reader, b"MULTI\r\nGET a\r\nGET b\r\nPING\r\nEXEC\r\n"), "");
     assert_eq!(world.exchange(third, b"MSETEX 2 a 3 b 3\r\n"), "");
     world.resume_disk(1);
-    assert_eq!(world.take(reader), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$1\r\n2\r\n$1\r\n2\r\n");
+    let queued = "+QUEUED\r\n".repeat(3);
+    assert_eq!(world.take(reader), format!("+OK\r\n{queued}*3\r\n$1\r\n2\r\n$1\r\n2\r\n+PONG\r\n"));
     assert_eq!(world.take(third), ":1\r\n");
 }
 
@@ -543,7 +544,8 @@ fn timed_out_read_is_not_reported_as_unknown() {
     // This write waits for disk space, and its shard grants no read lock until it is applied.
     assert_eq!(world.exchange(filler, &request(&["SET", "a", &"x".repeat(1 << 20)])), "");
     assert_eq!(world.call(client, "MGET a b"), "*2\r\n$-1\r\n$-1\r\n", "under the leases it needs none");
-    world.exchange(client, b"MULTI\r\nGET a\r\nGET b\r\n");
+    // The PING keeps the transaction from being a local read.
+    world.exchange(client, b"MULTI\r\nGET a\r\nGET b\r\nPING\r\n");
     let received = world.call(client, "EXEC");
     assert!(received.starts_with("-TRYAGAIN not executed: one of its shards didn't answer"), "{received}");
 }

@@ -81,6 +81,7 @@ mod leader_placement;
 /// Compatibility with Java, .NET and Go clients.
 mod libraries;
 /// Operations on forks of their keys.
+mod local_reads;
 mod log_replay;
 mod long_operations;
 /// Long scripts beside writers.
@@ -116,6 +117,7 @@ mod script_placement;
 mod script_reads;
 /// `script-timeout`.
 mod script_timeout;
+mod script_writes;
 mod scripts;
 /// Search indexes.
 mod search;

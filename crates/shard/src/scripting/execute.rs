@@ -135,6 +135,11 @@ impl ScriptRunner {
             execution.record_needs(context, nth, needs, &mut missing);
             match result {
                 Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
+                // Any new key would conflict with a count. Only a batch that writes nothing is validated at once.
+                Ok(_) if context.is_batch && workspace.write_count() > 0 && workspace.has_listings() => {
+                    execution.halt = Some(Halt::TooLong);
+                    break;
+                }
                 Ok(mut result) => {
                     // A woken command that finds nothing must not write: XREADGROUP records when its consumer
                     // was last seen, and would wake itself.
@@ -181,6 +186,11 @@ impl ScriptRunner {
         place: &Place,
         missing: &mut Needs,
     ) -> (Box<Workspace>, Result<StepResult, Halt>) {
+        let is_on_engine = matches!(place, Place::Engine(_));
+        if is_on_engine && self.long_scripts.skips(&script.code) {
+            base::mark!("long_script_skips_the_engine");
+            return (host.into_parts(missing).0, Err(Halt::TooLong));
+        }
         let (outcome, host) = match &script.code.function {
             None => self.interpreter.eval(&script.code.source, &script.call, host),
             Some(name) => self.interpreter.fcall(&script.code.source, name, &script.call, host),
@@ -194,9 +204,12 @@ impl ScriptRunner {
                 effects.calls.record_end(&reply);
                 Ok(StepResult { reply, effects: Some(effects), ..StepResult::default() })
             }
-            (Outcome::Stopped(_), None) if matches!(place, Place::Engine(_)) => Err(Halt::TooLong),
+            (Outcome::Stopped(_), None) if is_on_engine => Err(Halt::TooLong),
             (Outcome::Stopped(why), None) => Err(failed(why)),
         };
+        if is_on_engine && !workspace.is_spoiled() {
+            self.long_scripts.record(&script.code, matches!(result, Err(Halt::TooLong)));
+        }
         (workspace, result)
     }
 }

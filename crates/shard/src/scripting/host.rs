@@ -350,7 +350,7 @@ impl ScriptHost {
             self.has_written = true;
             return Ok(());
         }
-        let (grew, reply_at) = (self.workspace.grows(), reply.len());
+        let (grew, writes, reply_at) = (self.workspace.grows(), self.workspace.write_count(), reply.len());
         let reads_ahead = self.workspace.reads_ahead();
         let widen = |needs: &mut Needs| {
             if reads_ahead || needs.values().next().is_none() {
@@ -361,6 +361,10 @@ impl ScriptHost {
         match self.place.satisfy(&mut self.workspace, &mut self.missing, widen, run) {
             Err(Halt::Failed(error)) if spec.scope == Scope::Cluster => reply.extend_from_slice(&error),
             result => result?,
+        }
+        // A shard refuses a replayed command while memory is full, and a job's page inspects its mutations.
+        if !self.allows_oom && self.emitted_bytes.is_none() {
+            self.workspace.replay_if_cheaper(&invocation, writes);
         }
         // As in Redis, a script that has written continues: its next commands may free memory.
         if self.allows_oom || self.has_written {

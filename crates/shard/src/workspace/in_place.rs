@@ -15,6 +15,7 @@ use crate::limits::INLINE_WORK_BYTES_MAX;
 use crate::op::{FetchKey, FetchLevel, Invocation};
 use base::database::Database;
 use base::meter::Meter;
+use base::{DatabaseId, GroupId, UnixMillis};
 use command::{id, work};
 
 impl Workspace {
@@ -55,6 +56,30 @@ impl Workspace {
         let context = invocation.context(&mut db, self.next_seed(), out);
         let mut context = command::Context { in_script: true, meter: Meter::of(&account), ..context };
         check_overdraft(command::run(spec, &mut context)).map(|()| true)
+    }
+
+    /// Whether the execution may have counted keys in place, so that its commit must validate the count.
+    pub fn has_counted_in_place(&self) -> bool {
+        self.layout.reads_in_place && !self.execution.stored_counts.is_empty()
+    }
+
+    /// The number of keys that a local leader has in a database, and the time at which the commit must count
+    /// them again. Returns `None` if the shard must be asked. Only the leader can say which keys have expired,
+    /// and a count that follows a write is likely to conflict.
+    pub(super) fn count_in_place(
+        &self,
+        replicas: &dyn Replicas,
+        group: GroupId,
+        database: DatabaseId,
+    ) -> Option<(UnixMillis, u64)> {
+        let may_count = self.layout.reads_in_place && self.write_count() == 0 && replicas.leads(group);
+        let mut machine = may_count.then(|| replicas.machine(group))??;
+        let time = machine.time();
+        if machine.next_expiry().is_some_and(|at| at <= self.execution.now.max(machine.time_bound())) {
+            return None;
+        }
+        base::mark!("script_counts_in_place");
+        Some((time, machine.keyspace_mut()?.database(database, time).len()))
     }
 
     /// Whether a command only reads the keys that it names, and these keys are on one shard. A listing is

@@ -4,7 +4,7 @@
 //! Versions can't show that a key has appeared. So at the commit each shard runs its part again, under a
 //! shared lock on the database, and compares a digest of the result.
 
-use super::needs::{Needs, Question};
+use super::needs::{Needs, Question, Replicas};
 use super::{Halt, OwnedInvocation, SubTransaction, Workspace, needs_whole_shard};
 use crate::errors::RequestError;
 use crate::op::{Evaluation, Invocation, Op, Transaction, args_of, encode_op};
@@ -34,7 +34,12 @@ impl Workspace {
     }
 
     /// Runs a command that concerns all keys of a database.
-    pub(super) fn run_listing(&mut self, invocation: &Invocation<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+    pub(super) fn run_listing(
+        &mut self,
+        invocation: &Invocation<'_>,
+        replicas: Option<&dyn Replicas>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
         let Invocation { spec, database, protocol, ref args, .. } = *invocation;
         if spec.is_readonly() && self.execution.writes.has_flushed(database) {
             // All keys that the database has since the flush are in the workspace.
@@ -50,12 +55,12 @@ impl Workspace {
         match spec.id {
             _ if !self.layout.can_ask => return Err(needs_whole_shard(spec)),
             id::DBSIZE => {
-                let stored: u64 = self.list_all(invocation)?.iter().map(|part| part.count).sum();
+                let stored = self.count_stored(invocation, replicas)?;
                 let (created, deleted) = (self.created_keys(database).len(), self.deleted_count(database));
                 reply.count((stored + created as u64).saturating_sub(deleted as u64));
             }
             id::KEYS => {
-                let parts = self.list_all(invocation)?;
+                let parts = self.list_all(invocation, None)?;
                 let keys = self.adjust(database, parts, true, |key, _| {
                     command::glob::matches_all(args[1]) || command::glob::matches(args[1], key)
                 });
@@ -77,11 +82,33 @@ impl Workspace {
         Ok(())
     }
 
-    /// Asks every shard for its part of a KEYS or DBSIZE.
-    fn list_all(&mut self, invocation: &Invocation<'_>) -> Result<Vec<Part>, Halt> {
+    /// The number of keys that all shards together have in the database of a DBSIZE.
+    fn count_stored(
+        &mut self,
+        dbsize: &Invocation<'_>,
+        replicas: Option<&dyn Replicas>,
+    ) -> Result<u64, Halt> {
+        if let Some(count) = self.execution.stored_counts.get(&dbsize.database) {
+            return Ok(*count);
+        }
+        let can_count = |replicas: &&dyn Replicas| {
+            let mut groups = self.layout.slots.groups().into_iter();
+            groups.all(|group| self.count_in_place(*replicas, group, dbsize.database).is_some())
+        };
+        let count = self.list_all(dbsize, replicas.filter(can_count))?.iter().map(|part| part.count).sum();
+        self.execution.stored_counts.insert(dbsize.database, count);
+        Ok(count)
+    }
+
+    /// Asks every shard for its part of a KEYS or DBSIZE. The leaders among `replicas` may count in place.
+    fn list_all(
+        &mut self,
+        invocation: &Invocation<'_>,
+        replicas: Option<&dyn Replicas>,
+    ) -> Result<Vec<Part>, Halt> {
         let (mut listed, mut needs) = (Vec::new(), Needs::default());
         for group in self.layout.slots.groups() {
-            match self.list(group, invocation) {
+            match self.list(group, invocation, replicas) {
                 Ok(part) => listed.push(part),
                 Err(Halt::Missing(more)) => needs.merge(more),
                 Err(halt) => return Err(halt),
@@ -105,7 +132,7 @@ impl Workspace {
             let mut args = args_of(&invocation.args);
             args[1] = cursor.as_bytes();
             args.extend([b"count", count_text.as_bytes()]);
-            let (part, check) = self.list(group, &Invocation { args, ..invocation.clone() })?;
+            let (part, check) = self.list(group, &Invocation { args, ..invocation.clone() }, None)?;
             let next_in_shard = part.next;
             found += part.keys.len();
             listed.push((part, check));
@@ -121,7 +148,12 @@ impl Workspace {
         Ok((self.record_listings(listed), next))
     }
 
-    fn list(&self, group: GroupId, command: &Invocation<'_>) -> Result<Listed, Halt> {
+    fn list(
+        &self,
+        group: GroupId,
+        command: &Invocation<'_>,
+        replicas: Option<&dyn Replicas>,
+    ) -> Result<Listed, Halt> {
         let slots = Some(&self.layout.slots).filter(|slots| slots.has_splits());
         let last_slot = slots.and_then(|slots| slots.ranges_of(group).next()).map(|range| range.last);
         let transaction =
@@ -139,16 +171,11 @@ impl Workspace {
         let mut query = Vec::new();
         encode_op(&mut query, &Op::Evaluate(Box::new(evaluation)));
         let question = Question::Shard(group, query.into());
-        let answer = self.answer(question.clone())?;
-        if answer.get(8..).is_some_and(RequestError::is_overdraft_reply) {
-            return Err(Halt::Failed(answer.slice(8..)));
-        }
-        let decoded = answer
-            .first_chunk::<8>()
-            .and_then(|time| Some((*time, Part::from_bytes(answer.slice(8..)).ok()?)));
-        let (time, part) = decoded.ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))?;
-        let check =
-            (OwnedInvocation::of(command), UnixMillis(u64::from_le_bytes(time)), part.digest(command.spec));
+        let (time, part) = match replicas.and_then(|it| self.count_in_place(it, group, command.database)) {
+            Some((time, count)) => (time, Part { count, keys: Vec::new(), next: None }),
+            None => decode_answer(&self.answer(question.clone())?)?,
+        };
+        let check = (OwnedInvocation::of(command), time, part.digest(command.spec));
         Ok((part, (question, (group, check))))
     }
 
@@ -192,6 +219,16 @@ impl Workspace {
         let present = used.map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_some());
         present.filter(|fetched| db.kind(&fetched.key).is_none()).count()
     }
+}
+
+/// Decodes a shard's answer to a listing: the shard's time, and its part.
+fn decode_answer(answer: &Bytes) -> Result<(UnixMillis, Part), Halt> {
+    if answer.get(8..).is_some_and(RequestError::is_overdraft_reply) {
+        return Err(Halt::Failed(answer.slice(8..)));
+    }
+    let time = answer.first_chunk::<8>().map(|time| UnixMillis(u64::from_le_bytes(*time)));
+    let decoded = time.and_then(|time| Some((time, Part::from_bytes(answer.slice(8..)).ok()?)));
+    decoded.ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))
 }
 
 impl SubTransaction {

@@ -15,6 +15,9 @@ pub trait Replicas: std::fmt::Debug {
     /// The local replica of `group`, if this node has a replica that may be read. The replica may be behind.
     fn machine(&self, group: GroupId) -> Option<RefMut<'_, StateMachine>>;
 
+    /// Whether the local replica of `group` is its leader.
+    fn leads(&self, group: GroupId) -> bool;
+
     /// Prefetches keys into the CPU cache.
     fn prefetch(&self, keys: &mut dyn Iterator<Item = (GroupId, DatabaseId, &[u8])>);
 

@@ -53,8 +53,10 @@ impl Workspace {
                 && self.withheld_bytes(key).is_some_and(|bytes| bytes <= budget.min(WORKSPACE_BYTES_MAX / 2))
         };
         let mut wanted: Vec<&NamedKey<'_>> = named.iter().filter(|key| is_worth_fetching(key)).collect();
-        // A shard's evaluation knows nothing of a flush, and logs a copy without its value.
-        if wanted.is_empty() && self.layout.can_ask && !self.logs_copied_values {
+        // A shard's evaluation knows nothing of a flush or a replayed command, and logs a copy without its
+        // value.
+        let can_evaluate = !self.logs_copied_values && self.execution.writes.replayed().is_empty();
+        if wanted.is_empty() && self.layout.can_ask && can_evaluate {
             if self.is_one_shard(named) && invocation.spec.key_patterns(&invocation.args).is_empty() {
                 let prepared = self.prepare(invocation.clone(), has_waited, seed)?;
                 return self.finish(prepared, has_waited, seed, out);

@@ -16,6 +16,7 @@ use base::database::filters::{FilterEdit, FilterError};
 use base::database::streams::{
     ConsumerInfo, DeduplicationEdit, Fields, GroupInfo, PendingEntry, Stream, StreamInfo,
 };
+use base::database::strings::edit_copy;
 use base::database::{
     BadDump, Database, Document, Documents, EventClass, Expiry, Filter, Filters, Hash, Hashes, KeyInfo, Kind,
     List, Lists, ScanPosition, Set, Sets, SortedSet, SortedSets, StreamId, Streams, WrongType,
@@ -27,6 +28,9 @@ use bytes::Bytes;
 use catalog::state::databases::is_available;
 use keyspace::View;
 use std::cell::{Cell, RefCell};
+
+/// An edited string is compared with its old value in blocks of this size.
+const EDITED_BLOCK_BYTES: usize = 256;
 
 /// Turns an expiry that is already due into a removal. So any logged expiry time was in the future when the
 /// command ran.
@@ -226,6 +230,22 @@ impl Database for RecordingView<'_> {
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType> {
         let action = Action::Splice { offset: offset as u64, part };
         self.edit(key, |view| view.splice_string(key, offset, part), |_| (!part.is_empty()).then_some(action))
+    }
+
+    fn edit_string(&mut self, key: &[u8], edit: &mut dyn FnMut(&mut [u8])) {
+        // An available database merges whole values.
+        if is_available(self.database) {
+            return edit_copy(self, key, edit);
+        }
+        let Ok(Some(old)) = self.string(key).map(|string| string.map(StringRef::bytes)) else { return };
+        let mut new = old.to_vec();
+        edit(&mut new);
+        // Only the changed blocks go into the write set.
+        let blocks = old.chunks(EDITED_BLOCK_BYTES).zip(new.chunks(EDITED_BLOCK_BYTES)).enumerate();
+        let changed = blocks.filter(|(_, (old, new))| old != new).map(|(nth, _)| nth * EDITED_BLOCK_BYTES);
+        for offset in Vec::from_iter(changed) {
+            _ = self.splice_string(key, offset, &new[offset..new.len().min(offset + EDITED_BLOCK_BYTES)]);
+        }
     }
 
     fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], mask: &[u8]) -> Result<(), WrongType> {

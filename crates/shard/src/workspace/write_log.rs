@@ -24,6 +24,8 @@ pub(super) struct WriteLog {
     ends: Vec<(GroupId, usize)>,
     /// The last flush of each database, with its position in `ends`. A flush has length zero there.
     flushes: OrdMap<DatabaseId, (usize, OwnedInvocation)>,
+    /// The commands that their shards replay. They are the first elements of `ends`, with length zero.
+    replayed: Vec<(GroupId, OwnedInvocation)>,
     /// The number of leading mutations that compaction never drops.
     kept: usize,
     /// The size of `bytes` at which to compact next.
@@ -42,6 +44,7 @@ impl WriteLog {
             bytes: Vec::new(),
             ends: Vec::new(),
             flushes: OrdMap::new(),
+            replayed: Vec::new(),
             kept: 0,
             compaction_bytes: if compacts { COMPACTION_BYTES_MIN } else { usize::MAX },
             dropped_bytes: 0,
@@ -68,6 +71,18 @@ impl WriteLog {
     pub(super) fn push_flush(&mut self, command: OwnedInvocation) {
         self.flushes.insert(command.database, (self.ends.len(), command));
         self.ends.push((GroupId::META, self.bytes.len()));
+    }
+
+    /// Replaces all mutations by a command that `group` replays. The command counts as one mutation.
+    pub(super) fn replace_by_command(&mut self, group: GroupId, command: OwnedInvocation) {
+        self.truncate(self.replayed.len());
+        self.replayed.push((group, command));
+        self.ends.push((group, 0));
+    }
+
+    /// The commands that their shards replay before they apply the mutations.
+    pub(super) fn replayed(&self) -> &[(GroupId, OwnedInvocation)] {
+        &self.replayed
     }
 
     /// Whether a database has been flushed.
@@ -144,9 +159,15 @@ impl WriteLog {
         self.bytes.len().max(self.oversized_bytes)
     }
 
+    /// The size of the mutations that haven't been dropped.
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Keeps only the first `count` mutations.
     pub(super) fn truncate(&mut self, count: usize) {
         self.ends.truncate(count);
+        self.replayed.truncate(count);
         self.flushes.retain(|_, (at, _)| *at < count);
         self.kept = self.kept.min(count);
         self.bytes.truncate(self.ends.last().map_or(0, |(_, end)| *end));
@@ -176,8 +197,8 @@ pub struct SubTransaction {
     pub receipts: Vec<(RequestId, Bytes)>,
     /// The encoded checkpoint, if the transaction is a page of a job on this shard.
     pub checkpoint: Option<Bytes>,
-    /// The commands that run before the write set is applied: flushes, or the commands that a job's page has
-    /// deferred. The keys of a deferred command aren't in the read set or the write set.
+    /// The commands that run before the write set is applied: flushes, replayed commands, or the commands that
+    /// a job's page has deferred. The keys of a deferred command aren't in the read set or the write set.
     pub(super) commands: Vec<OwnedInvocation>,
     /// Whether one of the commands is rejected when memory is full (`DENYOOM`).
     pub(super) grows: bool,
@@ -189,6 +210,11 @@ impl SubTransaction {
     /// A sub-transaction that only logs an encoded checkpoint.
     pub fn of_checkpoint(checkpoint: Bytes) -> Self {
         Self { checkpoint: Some(checkpoint), ..Self::default() }
+    }
+
+    /// Makes room for mutations of this size in all.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.mutations.reserve_exact(bytes.saturating_sub(self.mutations.len()));
     }
 
     /// Appends an encoded mutation.

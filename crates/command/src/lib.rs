@@ -66,8 +66,9 @@ pub mod syntax;
 pub mod table;
 /// Trigonometric functions that give identical results on every machine.
 mod trigonometry;
-/// Estimates of how much data a command walks over.
+/// Whether a write would change nothing.
 pub mod unchanging;
+/// Estimates of how much data a command walks over.
 pub mod work;
 
 pub use charges::is_bounded;

@@ -280,8 +280,7 @@ impl Frontend<'_> {
             return self.sync_and_dispatch_keyless(connection, spec, args, path, may_wait);
         };
         if let Some((read, reply)) = unchanging {
-            let write = |_: &mut _, _: &mut _, out: &mut Vec<u8>| out.extend_from_slice(reply);
-            self.shard_reader().reply_to_local_read(connection, args, &[read], write);
+            self.reply_to_unchanging_write(connection, args, read, reply);
         } else if path == Path::Collect {
             self.collect_keyed(connection, spec, args, route);
         } else if !self.dispatch_keyed(connection, spec, args, route) {

@@ -180,7 +180,8 @@ impl MultiRaft {
     }
 
     /// The fast path for a write that would change nothing: returns the permission to answer the write like a
-    /// local read, and its reply. A write that the shard might refuse takes the usual path, and gets its error.
+    /// local read, and its reply. A write that the shard might refuse takes the usual path, and gets its
+    /// error.
     pub fn begin_unchanging_write(
         &mut self,
         io: &mut Io,

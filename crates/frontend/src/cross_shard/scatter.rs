@@ -158,7 +158,8 @@ impl Scatterer<'_> {
         }
     }
 
-    /// Answers a DBSIZE without a scatter if this node leads all groups that it counts. Returns whether it did.
+    /// Answers a DBSIZE without a scatter if this node leads all groups that it counts. Returns whether
+    /// it did.
     pub(crate) fn count_at_once(
         &mut self,
         connection: ConnectionId,

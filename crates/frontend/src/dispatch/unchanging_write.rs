@@ -38,4 +38,16 @@ impl Frontend<'_> {
             invocation_in(self.env, self.raft, client.database(), client.protocol(), spec, args).ok()?;
         self.raft.begin_unchanging_write(&mut Io::new(self.env, self.connections), group, &write)
     }
+
+    /// Sends the reply that [`Self::begin_unchanging_write`] has returned, once its read is confirmed.
+    pub(super) fn reply_to_unchanging_write(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        read: LocalRead,
+        reply: &[u8],
+    ) {
+        let write = |_: &mut _, _: &mut _, out: &mut Vec<u8>| out.extend_from_slice(reply);
+        self.shard_reader().reply_to_local_read(connection, args, &[read], write);
+    }
 }

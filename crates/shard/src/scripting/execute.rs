@@ -133,13 +133,8 @@ impl ScriptRunner {
                 }
             };
             execution.record_needs(context, nth, needs, &mut missing);
-            match result {
+            match result.and_then(|it| check_listings(&workspace, context).map(|()| it)) {
                 Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
-                // Any new key would conflict with a count. Only a batch that writes nothing is validated at once.
-                Ok(_) if context.is_batch && workspace.write_count() > 0 && workspace.has_listings() => {
-                    execution.halt = Some(Halt::TooLong);
-                    break;
-                }
                 Ok(mut result) => {
                     // A woken command that finds nothing must not write: XREADGROUP records when its consumer
                     // was last seen, and would wake itself.
@@ -219,6 +214,13 @@ fn is_large(context: &ScriptContext, reply_bytes: usize, write_bytes: usize, cop
     reply_bytes + write_bytes > BATCH_BYTES_MAX
         || copied_bytes > BATCH_COPIED_BYTES_MAX
         || context.batch_write_bytes_max.is_some_and(|max| write_bytes as u64 > max)
+}
+
+/// Halts a batch that has both written and counted keys, because any new key would conflict with the count.
+/// Only a batch that writes nothing is validated at once.
+fn check_listings(workspace: &Workspace, context: &ScriptContext) -> Result<(), Halt> {
+    let is_mixed = context.is_batch && workspace.write_count() > 0 && workspace.has_listings();
+    if is_mixed && !workspace.is_spoiled() { Err(Halt::TooLong) } else { Ok(()) }
 }
 
 /// Runs a command that is neither a script nor blocking. The earlier steps have `reply_bytes` of replies.

@@ -64,8 +64,8 @@ impl Workspace {
     }
 
     /// The number of keys that a local leader has in a database, and the time at which the commit must count
-    /// them again. Returns `None` if the shard must be asked. Only the leader can say which keys have expired,
-    /// and a count that follows a write is likely to conflict.
+    /// them again. Returns `None` if the shard must be asked. Only the leader can say which keys have
+    /// expired, and a count that follows a write is likely to conflict.
     pub(super) fn count_in_place(
         &self,
         replicas: &dyn Replicas,

@@ -48,8 +48,9 @@ struct Assembly {
 
 impl Invalidator<'_> {
     /// Invalidates the reads that follow CLIENT TRACKING or CLIENT CACHING in a transaction. They were
-    /// executed before that command and weren't tracked, so their replies must not be cached.
-    fn invalidate_untracked_reads(&mut self, connection: ConnectionId, queued: &QueuedCommands) {
+    /// executed before that command and weren't tracked, so their replies must not be cached. The effect of
+    /// CLIENT CACHING then ends.
+    fn finish_transaction(&mut self, connection: ConnectionId, queued: &QueuedCommands) {
         let behind = queued
             .commands
             .iter()
@@ -58,6 +59,9 @@ impl Invalidator<'_> {
             if self.tracking.caches_replies(self.connections, connection) {
                 self.invalidate_read(connection, spec, &args_of(owned));
             }
+        }
+        if queued.commands.iter().any(|(spec, _)| spec.id == id::CLIENT_CACHING) {
+            self.tracking.end_caching(self.connections, connection, b"exec");
         }
     }
 }
@@ -228,7 +232,7 @@ impl Frontend<'_> {
             }
         }
         if !self.state.tracking.is_empty() {
-            self.invalidator().invalidate_untracked_reads(ticket.connection(), &assembly.queued);
+            self.invalidator().finish_transaction(ticket.connection(), &assembly.queued);
         }
         self.connections.end_parts(assembly.reply);
     }

@@ -178,6 +178,16 @@ fn optin_optout_and_the_table_limit_work() {
 }
 
 #[test]
+fn client_caching_in_a_transaction_ends_with_the_transaction() {
+    let mut world = World::single();
+    let (client, writer) = (tracking_client(&mut world, 1, "OPTOUT"), world.connect(1));
+    assert_replies(&mut world, client, &[("MULTI", "+OK"), ("CLIENT CACHING NO", "+QUEUED")]);
+    assert_replies(&mut world, client, &[("GET a", "+QUEUED"), ("EXEC", "*2\r\n+OK\r\n_"), ("GET b", "_")]);
+    assert_replies(&mut world, writer, &[("SET b 1", "+OK")]);
+    assert_eq!(receive(&mut world, client), invalidates(&["b"]));
+}
+
+#[test]
 fn table_eviction_spares_the_key_being_read() {
     let mut world = World::single();
     let (client, writer) = (tracking_client(&mut world, 1, ""), world.connect(1));

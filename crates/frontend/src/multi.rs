@@ -218,6 +218,11 @@ impl MultiState {
         }
     }
 
+    /// Whether EXEC will abort.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.commands.as_ref().is_some_and(|queued| queued.aborted)
+    }
+
     /// Frees the queued commands for lack of memory, and makes EXEC abort. Returns whether there were any.
     pub(crate) fn drop_queued(&mut self) -> bool {
         let Some(queued) = self.commands.as_mut().filter(|queued| queued.bytes > 0) else { return false };

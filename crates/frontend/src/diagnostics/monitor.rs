@@ -2,7 +2,8 @@
 //! covered. Secrets are redacted, and administrative commands are omitted.
 
 use crate::connection::Connections;
-use base::OrdSet;
+use crate::databases::database_index_of;
+use base::{DatabaseIndex, OrdSet};
 use command::{Flags, Scope, Spec, id};
 use coordinator::Coordinator;
 use env::Env;
@@ -72,23 +73,31 @@ impl Monitoring<'_> {
 
     /// Shows a command to the monitors; for EXEC, its queued commands first.
     pub(crate) fn feed(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
-        if spec.id == id::EXEC
-            && let Some(client) = self.connections.get(connection)
-        {
+        let Some(client) = self.connections.get(connection) else { return };
+        let mut index = client.database();
+        if spec.id == id::EXEC && !client.transaction.is_aborted() {
             for (spec, args) in client.transaction.commands().to_vec() {
-                self.monitor_command(connection, spec, &args_of(&args));
+                self.monitor_command(connection, index, spec, &args_of(&args));
+                let selected = (spec.id == id::SELECT).then(|| database_index_of(self.raft, &args[1]));
+                index = selected.flatten().filter(|it| self.raft.database(*it).is_some()).unwrap_or(index);
             }
         }
-        self.monitor_command(connection, spec, args);
+        self.monitor_command(connection, index, spec, args);
     }
 
     /// Shows one client command to the monitors.
-    fn monitor_command(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+    fn monitor_command(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
         if is_hidden(spec) {
             return;
         }
         let Some(client) = self.connections.get(connection) else { return };
-        let from = format!("{} {}", client.database().0, client.address());
+        let from = format!("{} {}", index.0, client.address());
         // A monitor doesn't see its own RESET.
         let except = (spec.id == id::RESET).then_some(client.id());
         self.push_to_monitors(&from, spec, args, except);

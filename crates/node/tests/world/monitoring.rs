@@ -119,6 +119,21 @@ fn monitor_shows_commands_and_redacts_secrets() {
 }
 
 #[test]
+fn monitor_follows_a_transactions_select_and_omits_a_discarded_transaction() {
+    let mut world = World::single();
+    let (monitor, client) = (world.connect(1), world.connect(1));
+    assert_replies(&mut world, monitor, &[("MONITOR", "+OK")]);
+    for command in "MULTI; SET a 5; GET; EXEC; MULTI; SELECT 1; SELECT 9999; GET a; EXEC".split("; ") {
+        world.call(client, command);
+    }
+    let seen = receive(&mut world, monitor).replace(" 127.0.0.1:50002]", "").replace('"', "");
+    assert_eq!(
+        Vec::from_iter(seen.lines().filter_map(|line| Some(line.split_once('[')?.1))),
+        ["0 MULTI", "0 EXEC", "0 MULTI", "0 SELECT 1", "1 SELECT 9999", "1 GET a", "1 EXEC"]
+    );
+}
+
+#[test]
 fn slow_commands_are_logged_through_any_node() {
     let mut world = World::cluster(3);
     for node in 1..=3 {

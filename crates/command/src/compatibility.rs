@@ -15,8 +15,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("bitfield", "`OVERFLOW SAT` saturates at the type's limits even where a 64-bit sum would wrap."),
     (
         "blpop",
-        "For all blocking commands: a pop in flight is awaited past the timeout, also that of an earlier \
-         client, and `UNKNOWN` is sent only without a quorum. An element popped for a client that has \
+        "These rules hold for all blocking commands. The timeout doesn't end a pop that is being committed, \
+         or the wait for an earlier client's pop. `UNKNOWN` is sent only without a quorum. An element popped for a client that has \
          disconnected or got `UNKNOWN` is requeued with the key's TTL; a failed requeue is logged. Nil \
          always means that the keys were empty: if that can't be established within `request-timeout` after \
          the timeout, the reply is `TRYAGAIN`. A hexadecimal timeout is rejected.",
@@ -89,8 +89,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "info",
         "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Memory and `keysizes` \
-         are those of this node's replicas. Reads by scripts aren't \
-         counted in `keyspace_hits` and `keyspace_misses`. \
+         are those of this node's replicas. `keyspace_hits` and `keyspace_misses` count only read-only commands \
+         outside scripts, on the node that executes them. \
          `keysizes` isn't a default section, and above 20,000 keys in a database it is estimated from that many.",
     ),
     ("job", "Not in Redis: see [jobs](jobs.md)."),
@@ -110,7 +110,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("module", "Loading is rejected. `LIST` names `ReJSON`, `bf` and `search`, which are built in."),
     (
         "monitor",
-        "Shows the commands of this node's clients, and those of their scripts once they have committed.",
+        "Shows the commands of this node's clients when they are submitted, so also those of a transaction that \
+         `WATCH` then aborts. The commands of a script appear once it has committed.",
     ),
     (
         "multi",

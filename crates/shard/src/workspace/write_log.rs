@@ -198,7 +198,8 @@ pub struct SubTransaction {
     /// The encoded checkpoint, if the transaction is a page of a job on this shard.
     pub checkpoint: Option<Bytes>,
     /// The commands that run before the write set is applied: flushes, replayed commands, or the commands
-    /// that a job's page has deferred. The keys of a deferred command aren't in the read set or the write set.
+    /// that a job's page has deferred. The keys of a deferred command aren't in the read set or the write
+    /// set.
     pub(super) commands: Vec<OwnedInvocation>,
     /// Whether one of the commands is rejected when memory is full (`DENYOOM`).
     pub(super) grows: bool,

@@ -22,7 +22,7 @@
 //! - A local read or a split local read requires that no lock and no pending command of the connection is in
 //!   the way. A follower read of several shards requires that one other node leads them all.
 //! - A small EXEC that only reads is a local read too (`multi::local_read`), and so is a write that would
-//!   change nothing (`unchanging_write`).
+//!   change nothing (`unchanging_write`). So are SCAN and RANDOMKEY on a database's only shard.
 //! - The leader executes a quorum read at once or at the read's place in the log, so that the read also sees
 //!   its connection's earlier writes.
 //! - A pipeline transaction begins at the first write, cross-shard read, or read of another node's shard.
@@ -61,6 +61,7 @@
 use crate::auth::audit::audit;
 use crate::blocking::awaited_groups;
 use crate::connection::{Client, Connections, ReplyState};
+use crate::cross_shard::scatter::may_be_local_read;
 use crate::databases::{invocation_in, knows_database};
 use crate::diagnostics::slowlog::is_slow;
 use crate::dispatch::order::{Path, reject_behind_failure};
@@ -336,10 +337,10 @@ impl Frontend<'_> {
                 return true;
             }
         };
-        // Only a count that is taken at once can join held replies.
-        let is_counted =
-            spec.id == id::DBSIZE && self.connections.at(connection).is_some_and(Client::has_held_replies);
-        if is_counted && !self.scatterer().count_at_once(connection, spec, args) {
+        // Only a read that is answered at once can join held replies.
+        let joins_held =
+            may_be_local_read(spec) && self.connections.at(connection).is_some_and(Client::has_held_replies);
+        if joins_held && !self.scatterer().read_at_once(connection, spec, args) {
             self.env.counters_mut().commands -= 1;
             self.connections.suspend(connection);
             return false;
@@ -350,7 +351,7 @@ impl Frontend<'_> {
             }
             audit(self.connections, self.env, connection, spec, args);
         }
-        if !is_counted {
+        if !joins_held {
             self.dispatch_keyless(connection, spec, args, path);
         }
         if is_unconfirmed {

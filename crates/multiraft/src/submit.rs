@@ -15,7 +15,7 @@ use base::database::Database;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
-use command::Spec;
+use command::{Scope, Spec};
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
 use shard::errors::RequestError;
@@ -251,7 +251,10 @@ fn can_read_at_once(replica: &mut Replica, env: &Env, command: &Invocation<'_>, 
         return false;
     }
     let machine = &mut replica.machine;
-    let may_be_misrouted = machine.ownership().is_some() || command.epoch < machine.mapping().newest();
+    // A shard's part of a command over all keys has no place for the error of a fenced database.
+    let may_be_misrouted = machine.ownership().is_some()
+        || command.epoch < machine.mapping().newest()
+        || command.spec.scope == Scope::Cluster;
     if may_be_misrouted && machine.routing_error(&Op::Command(command.clone())).is_some()
         || machine.is_cold_command(command)
     {

@@ -3,7 +3,8 @@
 //!
 //! SCAN visits the shards in slot order, because its cursor is a position in that order. Each page is an
 //! ordinary read of one group, with the usual leader lookup and retries. The other commands read or change
-//! all shards atomically, through the coordinator. DBSIZE needs no scatter if this node leads all shards.
+//! all shards atomically, through the coordinator. DBSIZE needs no scatter if this node leads all shards, and
+//! neither do SCAN and RANDOMKEY if it leads the only shard.
 
 use crate::catalog_change::{CatalogChanger, CatalogChanges, not_empty_error};
 use crate::connection::Connections;
@@ -136,7 +137,7 @@ pub struct Scatterer<'a> {
 impl Scatterer<'_> {
     /// Begins a command over all shards.
     pub(crate) fn scatter(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
-        if spec.id == id::DBSIZE && self.count_at_once(connection, spec, args) {
+        if may_be_local_read(spec) && self.read_at_once(connection, spec, args) {
             return;
         }
         let shards = match self.own_shards(connection, spec, args) {
@@ -158,9 +159,9 @@ impl Scatterer<'_> {
         }
     }
 
-    /// Answers a DBSIZE without a scatter if this node leads all groups that it counts. Returns whether
-    /// it did.
-    pub(crate) fn count_at_once(
+    /// Answers a command without a scatter, if this node's leaders can do so in one step. Returns whether it
+    /// did. The command must pass `may_be_local_read`.
+    pub(crate) fn read_at_once(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
@@ -172,8 +173,17 @@ impl Scatterer<'_> {
         let Ok(command) = invocation_in(env, raft, client.database(), client.protocol(), spec, args) else {
             return false;
         };
-        let groups = shards.unwrap_or_else(|| raft.view().groups_of(command.database));
-        ShardReader { connections, env, raft }.count_at_local_leaders(connection, &command, &groups)
+        let groups = raft.view().groups_of(command.database);
+        let mut reader = ShardReader { connections, env, raft };
+        match groups[..] {
+            _ if spec.id == id::DBSIZE => {
+                reader.count_at_local_leaders(connection, &command, shards.as_ref().unwrap_or(&groups))
+            }
+            [group] if check_args(spec, args).is_ok() => {
+                reader.list_at_local_leader(connection, &command, group)
+            }
+            _ => false,
+        }
     }
 
     /// The shards that this node leads, if the command is limited to them. Under `cluster-emulation yes`,
@@ -598,6 +608,11 @@ impl Scatterer<'_> {
     fn reply(&mut self, connection: ConnectionId) -> Reply<'_> {
         Reply { connection, connections: self.connections, env: self.env, raft: self.raft }
     }
+}
+
+/// Whether a command over all shards does so little work that it can be a local read.
+pub(crate) fn may_be_local_read(spec: &Spec) -> bool {
+    matches!(spec.id, id::DBSIZE | id::SCAN | id::RANDOMKEY)
 }
 
 /// The first scan position at or after `from` that lies in one of `shards` (`None` means all).

@@ -6,6 +6,7 @@ use super::route::must_wait_for_pipeline;
 use super::route::{Route, is_pipeline_barrier};
 use crate::catalog_sync::knows_script;
 use crate::connection::{Batch, Client, Connections};
+use crate::cross_shard::scatter::may_be_local_read;
 use crate::frontend::Frontend;
 use base::database::EventClass;
 use base::{DatabaseIndex, GroupId};
@@ -59,7 +60,7 @@ impl Frontend<'_> {
         {
             return choose_path_behind_held_replies(self.raft, spec, args, route);
         }
-        if is_ordered && may_wait && spec.id == id::DBSIZE && batch == Some(Batch::Held) {
+        if is_ordered && may_wait && may_be_local_read(spec) && batch == Some(Batch::Held) {
             return Path::Direct;
         }
         let is_open = !self.state.pipeline.is_empty();

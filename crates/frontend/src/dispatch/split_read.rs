@@ -1,4 +1,5 @@
-//! The fast path for MGET, EXISTS and DBSIZE over shards that this node leads.
+//! The fast path for MGET, EXISTS and DBSIZE over shards that this node leads, and for SCAN and RANDOMKEY if
+//! it leads the only shard.
 //!
 //! All parts are read in one step of the engine, so nothing can be applied between them and no read lock is
 //! needed. The reply waits until every shard's leadership is confirmed.
@@ -11,7 +12,7 @@ use super::read::ShardReader;
 use crate::connection::Client;
 use crate::connection::prefetch::prefetch_keys;
 use base::GroupId;
-use coordinator::split::{Split, merge};
+use coordinator::split::{Merge, Split, merge};
 use env::request::ConnectionId;
 use env::trace::record::Kind;
 use env::{Env, Io};
@@ -100,6 +101,29 @@ impl ShardReader<'_> {
         }
         self.reply_to_local_read(connection, &invocation.args, &reads, |_, _, out| {
             Writer::new(out, invocation.protocol).count(total)
+        });
+        true
+    }
+
+    /// Answers a SCAN or RANDOMKEY at once if `group`, which has the whole database, can serve it now.
+    /// Returns whether it did.
+    pub(crate) fn list_at_local_leader(
+        &mut self,
+        connection: ConnectionId,
+        invocation: &Invocation<'_>,
+        group: GroupId,
+    ) -> bool {
+        if !self.leads_all(connection, [group].into_iter()) {
+            return false;
+        }
+        let io = &mut Io::new(self.env, self.connections);
+        let Some(read) = self.raft.begin_local_read(io, group, invocation, &mut false) else { return false };
+        base::mark!("keys_listed_in_one_step");
+        self.trace_read(connection, group, Kind::Read, 0);
+        self.reply_to_local_read(connection, &invocation.args, &[read], |raft, env, out| {
+            let mut part = Vec::with_capacity(PARTS_BYTES);
+            raft.run_local_read(env, &read, invocation, &mut part);
+            merge(&Merge::Scattered(None), invocation.spec, invocation.protocol, &[(group, &part)], 0, out)
         });
         true
     }

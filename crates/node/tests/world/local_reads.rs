@@ -68,6 +68,21 @@ fn scripts_that_count_keys_see_the_writes_of_the_scripts_before_them() {
 }
 
 #[test]
+fn scans_and_random_keys_of_the_only_shard_keep_their_place_in_a_pipeline() {
+    for nodes in [1, 3] {
+        let _mark = base::marks::expect("keys_listed_in_one_step");
+        let mut world =
+            World::cluster_with(nodes, Config { shards: 1, seeds: Default::default(), ..config() });
+        let client = world.connect(1);
+        let commands = "RANDOMKEY; SCAN 0; SET a 1; GET a; SCAN 0; RANDOMKEY; SCAN x; SCAN 0 MATCH b; \
+                        SCAN 0 SLOTS 0 0; RENAME a b; RANDOMKEY; SCAN 0 TYPE string";
+        let replies = "$-1 *2 $1 0 *0 +OK $1 1 *2 $1 0 *1 $1 a $1 a -ERR invalid cursor *2 $1 0 *0 \
+                       *2 $1 0 *0 +OK $1 b *2 $1 0 *1 $1 b";
+        assert_eq!(converse(&mut world, client, commands), replies);
+    }
+}
+
+#[test]
 fn large_replies_keep_their_order_among_small_replies() {
     for (mut world, client) in worlds() {
         let value = "v".repeat(300_000);

@@ -288,6 +288,12 @@ impl Replicator {
                 self.handle_rejected_merge(io.env, raft, error.to_string());
                 continue;
             }
+            if let CrdtOp::Delta(bytes) = &op
+                && !raft.memory().has_room_for_delta(io.env, bytes.len() as u64)
+            {
+                base::mark!("delta_lacks_room");
+                continue;
+            }
             if let CrdtOp::Range(range, bytes) = &op
                 && !self.reserve_range(io.env, raft, range, bytes)
             {

@@ -173,9 +173,16 @@ impl Context {
 
     /// Adds all dots of `other` (set union).
     pub fn merge(&mut self, other: &Context) {
-        for dots in other.iter() {
-            if !self.contains_all(dots) {
-                self.insert_all(dots);
+        for (&origin, intervals) in &other.seen {
+            let is_bulk = intervals.len() > 1 && origin != Origin::for_retirements(origin.node);
+            if is_bulk && let Some(own) = self.seen.get_mut(&origin) {
+                unite(own, intervals);
+                continue;
+            }
+            for dots in intervals.iter().map(|&(first, last)| Dots { origin, first, last }) {
+                if !self.contains_all(dots) {
+                    self.insert_all(dots);
+                }
             }
         }
     }
@@ -286,6 +293,20 @@ impl Context {
     pub fn retire(&mut self, Retirement { node, through }: Retirement) {
         self.insert_all(Dots { origin: Origin::for_retirements(node), first: 1, last: through });
     }
+}
+
+/// Adds sorted intervals to others in linear time. Inserting them one by one would take quadratic time.
+fn unite(intervals: &mut Vec<(u64, u64)>, others: &[(u64, u64)]) {
+    intervals.extend_from_slice(others);
+    // The stable sort merges the two sorted runs.
+    intervals.sort();
+    intervals.dedup_by(|next, kept| {
+        let touches = next.0 <= kept.1.saturating_add(1);
+        if touches {
+            kept.1 = kept.1.max(next.1);
+        }
+        touches
+    });
 }
 
 /// Counts the numbers from 1 to the highest that lie in no interval.

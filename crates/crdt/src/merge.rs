@@ -14,7 +14,6 @@ use crate::inline_bytes::InlineBytes;
 use crate::materialize::MaterializedView;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::store::{PartName, PendingFlush, Store, replace};
-use alloc::collections::BTreeSet;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
@@ -185,8 +184,8 @@ impl Store {
                     (Item::Part { removed, new, .. }, Some(loc)) => {
                         self.merge_part(loc, &removed, new, &mut touched, keyspace)
                     }
-                    (Item::Remove { removed, .. }, Some(loc)) => {
-                        self.merge_removal(loc, &removed, &mut touched, keyspace)
+                    (Item::Remove { mut removed, .. }, Some(loc)) => {
+                        self.merge_removal(loc, &mut removed, &mut touched, keyspace)
                     }
                     (Item::Evict { database, key }, _) => keyspace.with(database, &mut |keyspace| {
                         evicted.extend(keyspace.kind(key).map(|_| (database, key)));
@@ -368,27 +367,32 @@ impl Store {
         if base::bug!(self.bugs.removals_leave_context) {
             return crate::bugs::remove_from_context(&mut self.context, removed);
         }
-        removed.iter().for_each(|dot| _ = self.context.insert(*dot));
+        let mut unseen = Context::default();
+        removed.iter().filter(|dot| !self.context.contains(**dot)).for_each(|dot| _ = unseen.insert(*dot));
+        self.context.merge(&unseen);
     }
 
     /// Applies an `Item::Remove`.
     fn merge_removal(
         &mut self,
         key: Location<'_>,
-        removed: &[Dot],
+        removed: &mut [Dot],
         touched: &mut Vec<Touched>,
         keyspace: &mut dyn MaterializedView,
     ) {
+        removed.sort_unstable();
         self.mark_removed(removed);
-        let removed: BTreeSet<Dot> = removed.iter().copied().collect();
-        self.drop_elements(key, |_, element| removed.contains(&element.dot), touched, keyspace);
+        let is_removed = |_, element: &Element| removed.binary_search(&element.dot).is_ok();
+        self.drop_elements(key, is_removed, removed.len(), touched, keyspace);
     }
 
-    /// Removes matching elements from all parts of a key. `loc` is the key's string part.
+    /// Removes matching elements from all parts of a key. `loc` is the key's string part. The search ends
+    /// early once `parts_left` parts have had a match.
     fn drop_elements(
         &mut self,
         loc: Location<'_>,
         is_removed: impl Fn(Position, &Element) -> bool,
+        mut parts_left: usize,
         touched: &mut Vec<Touched>,
         keyspace: &mut dyn MaterializedView,
     ) {
@@ -413,7 +417,9 @@ impl Store {
             let hit = entry.parts(first, u64::MAX).filter(|(at, _, elements)| {
                 elements.iter().any(|element| is_removed(Position::new(hash, *at), element))
             });
-            let hit = Vec::from_iter(hit.take(LISTED_MAX).map(|(at, part, _)| (at, PartName::of(part))));
+            let hit = hit.take(LISTED_MAX.min(parts_left));
+            let hit = Vec::from_iter(hit.map(|(at, part, _)| (at, PartName::of(part))));
+            parts_left -= hit.len();
             for (at, part) in &hit {
                 let loc = Location { database, key, part: part.part(), at: Position::new(hash, *at) };
                 self.edit(loc, |elements| elements.retain(|element| !is_removed(loc.at, element)));
@@ -467,7 +473,8 @@ impl Store {
                 }
             }
             for key in &keys {
-                self.drop_elements(self.locate(database, key, Part::String), in_range, touched, keyspace);
+                let loc = self.locate(database, key, Part::String);
+                self.drop_elements(loc, in_range, usize::MAX, touched, keyspace);
             }
             if keys.len() < LISTED_MAX {
                 return;

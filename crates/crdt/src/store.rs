@@ -85,6 +85,26 @@ pub(crate) struct PendingFlush {
     pub(crate) seen: Context,
 }
 
+/// The pending removal of one part. An `Edit` is several times as large as a packed member, so a plain removal
+/// keeps only its dots.
+enum Removal<'a> {
+    /// The part loses this many elements, and gets no new ones.
+    Plain(usize),
+    /// The part is a counter that leaves baselines.
+    WithBaselines(Box<Edit<'a>>),
+}
+
+impl<'a> Removal<'a> {
+    /// The removal that makes `edit`. A plain removal appends its dots to `dots`.
+    fn of(edit: Edit<'a>, dots: &mut Vec<Dot>) -> Self {
+        if !edit.new.is_empty() {
+            return Self::WithBaselines(Box::new(edit));
+        }
+        dots.extend_from_slice(&edit.removed);
+        Self::Plain(edit.removed.len())
+    }
+}
+
 /// Size statistics, for monitoring that the state stays bounded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CrdtStats {
@@ -434,32 +454,40 @@ impl Store {
         let mut next_hash = Some(0);
         while let Some((first, entry)) = next_hash.and_then(|hash| Some((hash, self.entry(database, key)?))) {
             let last = width.saturating_add(first);
-            let removed =
+            let parts =
                 entry.parts(first, last).filter(|(_, part, all)| wanted(*part) && cell::has_data(all));
-            let edits =
-                removed.map(|(_, part, elements)| (PartName::of(part), self.removal(&elements))).collect();
-            self.apply_removals(database, key, edits);
+            let mut dots = Vec::new();
+            let removals = Vec::from_iter(parts.map(|(_, part, elements)| {
+                (PartName::of(part), Removal::of(self.removal(&elements), &mut dots))
+            }));
+            self.apply_removals(database, key, removals, &dots);
             next_hash = last.checked_add(1);
         }
     }
 
-    fn apply_removals(&mut self, database: DatabaseId, key: &[u8], edits: Vec<(PartName, Edit<'_>)>) {
-        let plain = edits.iter().filter(|(_, edit)| edit.new.is_empty());
-        let removed: Vec<Dot> = plain.flat_map(|(_, edit)| edit.removed.iter().copied()).collect();
-        if !removed.is_empty() {
-            self.batch().record(|writer| writer.remove((database, key), &removed));
-            self.mark_removed_locally(&removed);
+    /// Removes parts of a key. `dots` has the dots of the plain removals, in their order.
+    fn apply_removals(
+        &mut self,
+        database: DatabaseId,
+        key: &[u8],
+        removals: Vec<(PartName, Removal<'_>)>,
+        mut dots: &[Dot],
+    ) {
+        if !dots.is_empty() {
+            self.batch().record(|writer| writer.remove((database, key), dots));
+            self.mark_removed_locally(dots);
         }
-        if edits.iter().any(|(part, _)| matches!(part.part(), Part::Bits(_))) {
+        if removals.iter().any(|(part, _)| matches!(part.part(), Part::Bits(_))) {
             self.mark_bits_deleted(self.locate(database, key, Part::String));
         }
-        for (part, edit) in edits {
-            if edit.new.is_empty() {
-                self.edit(self.locate(database, key, part.part()), |elements| {
-                    elements.retain(|element| !edit.removed.contains(&element.dot));
-                });
-            } else {
-                self.write(self.locate(database, key, part.part()), &edit);
+        for (part, removal) in removals {
+            let loc = self.locate(database, key, part.part());
+            match removal {
+                Removal::Plain(count) => {
+                    let removed = dots.split_off(..count).expect("each plain removal has added its dots");
+                    self.edit(loc, |elements| elements.retain(|element| !removed.contains(&element.dot)));
+                }
+                Removal::WithBaselines(edit) => self.write(loc, &edit),
             }
         }
     }

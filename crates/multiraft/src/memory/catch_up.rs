@@ -16,12 +16,15 @@ use catalog::Feature;
 use env::api::Level;
 use env::wire::PeerMessage;
 use env::wire::values::ValueMessage;
-use env::{Env, ResidentGrowth};
+use env::{Env, ResidentGrowth, WRITE_COPIES};
 use shard::StateMachine;
 use storage::SnapshotRecord;
 
 /// The interval between two requests for a snapshot.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A peer's delta of at most this size is merged however much memory is resident.
+const SMALL_DELTA_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a follower takes no entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +78,14 @@ impl Memory {
         // Fetched ranges must never make this node count as full, which would stop the writes on all nodes.
         let work = below(config.resident_bytes_max(ResidentGrowth::Data)? - margin);
         Some(Allowance { growth_bytes: growth.min(room) as usize, work_bytes: work.min(room) as usize })
+    }
+
+    /// Whether the memory cap leaves room to log and merge a peer's delta of this size. A small delta always
+    /// has room, because it may be the deletion that frees memory.
+    pub fn has_room_for_delta(&self, env: &Env, bytes: u64) -> bool {
+        // Half of a write's copies exist once it has been received.
+        let needed_bytes = self.resident.bytes + bytes * WRITE_COPIES / 2;
+        bytes <= SMALL_DELTA_BYTES_MAX || env.config().memory_cap_bytes.is_none_or(|cap| needed_bytes <= cap)
     }
 
     /// Records how much a repair of the available databases has fetched, and whether it has paused for lack

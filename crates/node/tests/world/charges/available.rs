@@ -264,6 +264,20 @@ fn a_peer_merges_the_deletion_of_a_large_set_in_little_memory() {
 }
 
 #[test]
+fn a_peer_postpones_a_large_delta_whose_copies_would_exceed_its_cap() {
+    let (mut world, client) = capped(2);
+    let peer = world.connect(2);
+    [client, peer].into_iter().for_each(|client| _ = world.call(client, "SELECT carts"));
+    world.inject(2, node::Input::ResidentMemory(142 << 20));
+    assert_eq!(world.call(client, &format!("SET large {}", "v".repeat(1_500_000))), "+OK\r\n");
+    world.run_for(Duration::from_millis(500));
+    assert_eq!(world.call(peer, "STRLEN large"), ":0\r\n");
+    world.inject(2, node::Input::ResidentMemory(70 << 20));
+    world.run_for(Duration::from_secs(12));
+    assert_eq!(world.call(peer, "STRLEN large"), ":1500000\r\n");
+}
+
+#[test]
 fn a_flush_is_refused_if_the_baselines_of_another_nodes_counters_have_no_room() {
     let mut world = World::cluster_with(2, Config { memory_cap_bytes: Some(32 << 20), ..config() });
     let [owner, other] = [1, 2].map(|node| world.connect(node));

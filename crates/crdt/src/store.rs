@@ -85,8 +85,8 @@ pub(crate) struct PendingFlush {
     pub(crate) seen: Context,
 }
 
-/// The pending removal of one part. An `Edit` is several times as large as a packed member, so a plain removal
-/// keeps only its dots.
+/// The pending removal of one part. An `Edit` is several times as large as a packed member, so a plain
+/// removal keeps only its dots.
 enum Removal<'a> {
     /// The part loses this many elements, and gets no new ones.
     Plain(usize),

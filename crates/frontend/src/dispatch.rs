@@ -280,8 +280,8 @@ impl Frontend<'_> {
         let Some(route) = route else {
             return self.sync_and_dispatch_keyless(connection, spec, args, path, may_wait);
         };
-        if let Some((read, reply)) = unchanging {
-            self.reply_to_unchanging_write(connection, args, read, reply);
+        if let Some(write) = &unchanging {
+            self.reply_to_unchanging_write(connection, write);
         } else if path == Path::Collect {
             self.collect_keyed(connection, spec, args, route);
         } else if !self.dispatch_keyed(connection, spec, args, route) {

@@ -15,6 +15,7 @@ use base::database::Database;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
+use command::unchanging::Answer;
 use command::{Scope, Spec};
 use env::request::{Confirmation, Outcome, Request, Waiter};
 use env::{Env, Io};
@@ -180,14 +181,14 @@ impl MultiRaft {
     }
 
     /// The fast path for a write that would change nothing: returns the permission to answer the write like a
-    /// local read, and its reply. A write that the shard might refuse takes the usual path, and gets its
-    /// error.
+    /// local read, and the way to answer it. A write that the shard might refuse takes the usual path, and
+    /// gets its error.
     pub fn begin_unchanging_write(
         &mut self,
         io: &mut Io,
         group: GroupId,
         write: &Invocation<'_>,
-    ) -> Option<(LocalRead, &'static [u8])> {
+    ) -> Option<(LocalRead, Answer)> {
         if is_available(write.database) || io.env.disk().is_full() || self.memory_view().is_out_of_memory() {
             return None;
         }
@@ -202,10 +203,26 @@ impl MultiRaft {
         let time = replica.read_time(cx, || false)?;
         replica.machine.set_clock(cx.env.wall());
         let mut db = replica.machine.keyspace_mut()?.database(write.database, time);
-        let reply = command::unchanging::reply(write.spec, &write.args, &db)?;
+        let answer = command::unchanging::answer(write.spec, &write.args, &db)?;
         base::mark!("unchanging_write_is_a_read");
-        db.touch(write.args[1]);
-        Some((LocalRead { group, time, round: cx.confirm(group, &mut replica.raft) }, reply))
+        if let Answer::Fixed(_) = answer {
+            db.touch(write.args[1]);
+        }
+        Some((LocalRead { group, time, round: cx.confirm(group, &mut replica.raft) }, answer))
+    }
+
+    /// Appends the reply to a write that `begin_unchanging_write` has just permitted to `out`.
+    pub fn answer_unchanging_write(
+        &mut self,
+        env: &mut Env,
+        (read, answer): (&LocalRead, Answer),
+        write: &Invocation<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        match answer {
+            Answer::Fixed(reply) => out.extend_from_slice(reply),
+            Answer::Read(spec) => self.run_local_read(env, read, &Invocation { spec, ..write.clone() }, out),
+        }
     }
 
     /// The fast path for DBSIZE: counts a shard's keys, if the local replica leads and nothing blocks the

@@ -30,8 +30,8 @@ enum Step<'a> {
     Whole,
     /// The command reads several shards.
     Split(Box<Split<'a>>),
-    /// The command is a write that would change nothing, and has this reply.
-    Unchanging(&'static [u8]),
+    /// The command is a write that would change nothing.
+    Unchanging(unchanging::Answer),
     /// The command is a DBSIZE, which has counted `keys` keys on this number of `shards`.
     Counted { keys: u64, shards: usize },
 }
@@ -107,9 +107,9 @@ impl Frontend<'_> {
         match route_command(self.raft, index, command.spec, &command.args) {
             Route::One(group) if command.spec.is_write() => {
                 let io = &mut Io::new(self.env, self.connections);
-                let (read, reply) = self.raft.begin_unchanging_write(io, group, command)?;
+                let (read, answer) = self.raft.begin_unchanging_write(io, group, command)?;
                 reads.push(read);
-                Some(Step::Unchanging(reply))
+                Some(Step::Unchanging(answer))
             }
             Route::One(group) => {
                 let io = &mut Io::new(self.env, self.connections);
@@ -148,9 +148,9 @@ fn run_steps(
                 raft.run_local_read(env, read, command, out)
             }
             Step::Split(split) => run_parts(raft, env, (command, split), &mut reads, out),
-            Step::Unchanging(reply) => {
-                reads.next();
-                out.extend_from_slice(reply)
+            Step::Unchanging(answer) => {
+                let read = reads.next().expect("each command has its permission");
+                raft.answer_unchanging_write(env, (read, *answer), command, out)
             }
             Step::Counted { keys, shards } => {
                 reads.nth(shards - 1);

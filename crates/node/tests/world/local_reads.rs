@@ -56,6 +56,24 @@ fn pfadd_of_counted_elements_writes_nothing() {
 }
 
 #[test]
+fn georadius_writes_only_if_it_stores() {
+    for (mut world, client) in worlds() {
+        assert_eq!(converse(&mut world, client, "GEOADD {g} 13.4 52.5 berlin 2.3 48.9 paris"), ":2");
+        world.run_for(base::Duration::from_millis(500));
+        let before = written_bytes(&world);
+        let searches =
+            "GEORADIUS {g} 13 52 100 km; GEORADIUSBYMEMBER {g} paris 1 km; GEORADIUS {g} 0 0 1 ells";
+        let replies = "*1 $6 berlin *1 $5 paris -ERR unsupported unit provided. please use M, KM, FT, MI";
+        assert_eq!(converse(&mut world, client, searches), replies);
+        let transaction = "MULTI; GEORADIUS {g} 13 52 100 km; GET a; EXEC";
+        assert_eq!(converse(&mut world, client, transaction), "+OK *2 *1 $6 berlin $1 1");
+        assert_eq!(written_bytes(&world), before);
+        let stores = "GEORADIUS {g} 13 52 100 km STORE {g}; GEORADIUSBYMEMBER {g} berlin 2000 km";
+        assert_eq!(converse(&mut world, client, stores), ":1 *1 $6 berlin");
+    }
+}
+
+#[test]
 fn scripts_that_count_keys_see_the_writes_of_the_scripts_before_them() {
     for (mut world, client) in worlds() {
         let _mark = base::marks::expect("script_counts_in_place");

@@ -265,6 +265,16 @@ impl Replicator {
                     self.held.push(delta);
                     continue;
                 }
+                Effect::Deliver(delta)
+                    if !raft.memory().has_room_for_delta(io.env, delta.bytes.len() as u64) =>
+                {
+                    base::mark!("delta_lacks_room");
+                    let size = delta.bytes.len();
+                    self.warn_replication(io.env, format!(
+                        "a change of {size} bytes doesn't fit under this node's memory cap now; it will be fetched again"
+                    ));
+                    continue;
+                }
                 Effect::Deliver(Delta { bytes, .. }) => CrdtOp::Delta(bytes),
                 Effect::DeliverRange { range, bytes } => CrdtOp::Range(range, bytes),
                 Effect::Compare { request_id: number, parts, context } => {
@@ -286,12 +296,6 @@ impl Replicator {
             }
             if let Some(error) = self.validate_crdt_op(io.env, raft, &op) {
                 self.handle_rejected_merge(io.env, raft, error.to_string());
-                continue;
-            }
-            if let CrdtOp::Delta(bytes) = &op
-                && !raft.memory().has_room_for_delta(io.env, bytes.len() as u64)
-            {
-                base::mark!("delta_lacks_room");
                 continue;
             }
             if let CrdtOp::Range(range, bytes) = &op

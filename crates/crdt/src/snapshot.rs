@@ -1,7 +1,7 @@
 //! Incremental point-in-time snapshots. A cursor walks the state while writes continue; a position ahead of
 //! the cursor is encoded before its first change. Chunks are self-contained and can be loaded in any order.
 
-use crate::data::{DatabaseState, Position};
+use crate::data::{DatabaseState, Location, Position};
 use crate::deferred::DeferredFlushes;
 use crate::encoding::{Item, Reader, Writer, take_decoded, take_fixed_origin};
 use crate::staged::StagedRepair;
@@ -23,6 +23,9 @@ const DEFERRED: u8 = 3;
 /// Preserved elements become a chunk at this size. One chunk for all of them would be copied several times.
 const PRESERVED_CHUNK_BYTES: usize = 512 << 10;
 
+/// The approximate memory of one entry of `Snapshot::changed`, with its share of the tree's nodes.
+const CHANGED_POSITION_BYTES: usize = 56;
+
 /// The unwritten remainder of a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
@@ -39,6 +42,10 @@ pub(crate) struct Snapshot {
     preserved: Writer,
     /// The earlier preserved elements, as chunks that wait to be written.
     preserved_chunks: VecDeque<Vec<u8>>,
+    /// The total size of `preserved_chunks`.
+    preserved_chunk_bytes: usize,
+    /// The limit for `Snapshot::preserved_bytes`.
+    preserved_bytes_max: usize,
     /// The old state of databases that were flushed or dropped before the cursor passed them.
     flushed: BTreeMap<DatabaseId, DatabaseState>,
 }
@@ -57,12 +64,7 @@ impl core::error::Error for BadChunk {}
 
 impl Snapshot {
     /// Call before changing `position`: saves its elements if the cursor hasn't reached it.
-    pub(crate) fn preserve(
-        &mut self,
-        database: DatabaseId,
-        data: Option<&DatabaseState>,
-        position: Position,
-    ) {
+    fn preserve(&mut self, database: DatabaseId, data: Option<&DatabaseState>, position: Position) {
         let is_ahead = self.next.is_some_and(|next| (database, position) >= next);
         // The current contents of a flushed database are newer than the snapshot.
         if is_ahead && !self.flushed.contains_key(&database) && self.changed.insert((database, position)) {
@@ -72,9 +74,16 @@ impl Snapshot {
                 self.preserved.part((database, key), part, &[], &elements);
             }
             if self.preserved.len() >= PRESERVED_CHUNK_BYTES {
-                self.preserved_chunks.push_back(chunk_of(&core::mem::take(&mut self.preserved)));
+                let chunk = chunk_of(&core::mem::take(&mut self.preserved));
+                self.preserved_chunk_bytes += chunk.len();
+                self.preserved_chunks.push_back(chunk);
             }
         }
+    }
+
+    /// The approximate memory that `Snapshot::preserve` has taken and that isn't free again.
+    fn preserved_bytes(&self) -> usize {
+        self.changed.len() * CHANGED_POSITION_BYTES + self.preserved.len() + self.preserved_chunk_bytes
     }
 
     /// Keeps the state of a flushed or dropped database, if the cursor hasn't passed it.
@@ -100,6 +109,7 @@ impl Snapshot {
             return Some([&[VERSION, DEFERRED], &delta[..]].concat());
         }
         if let Some(chunk) = self.preserved_chunks.pop_front() {
+            self.preserved_chunk_bytes -= chunk.len();
             return Some(chunk);
         }
         let mut writer = core::mem::take(&mut self.preserved);
@@ -152,15 +162,36 @@ fn chunk_of(writer: &Writer) -> Vec<u8> {
 }
 
 impl Store {
-    /// The approximate memory of the old elements that the running snapshot keeps.
-    pub fn preserved_bytes(&self) -> u64 {
-        self.snapshot.iter().flat_map(|it| &it.preserved_chunks).map(|chunk| chunk.len() as u64).sum()
+    /// Saves the elements at a location for the running snapshot. Call this before they change. A snapshot
+    /// that exceeds its limit overflows: it frees its memory at once, and can only be abandoned.
+    #[inline]
+    pub(crate) fn preserve(&mut self, Location { database, at, .. }: Location<'_>) {
+        let Some(snapshot) = &mut self.snapshot else { return };
+        snapshot.preserve(database, self.databases.get(&database), at);
+        if snapshot.preserved_bytes() > snapshot.preserved_bytes_max {
+            base::mark!("snapshot_overflows");
+            (self.snapshot, self.has_snapshot_overflowed) = (None, true);
+        }
+    }
+
+    /// Limits the memory of the old elements that the running snapshot keeps. That memory may grow by
+    /// `room_bytes` from now on, and may reach `bytes_min` in any case. A new snapshot has no limit.
+    pub fn limit_snapshot(&mut self, room_bytes: usize, bytes_min: usize) {
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.preserved_bytes_max = (snapshot.preserved_bytes() + room_bytes).max(bytes_min);
+        }
+    }
+
+    /// Whether the latest snapshot has exceeded the limit of `Store::limit_snapshot`, and must be abandoned.
+    pub fn has_snapshot_overflowed(&self) -> bool {
+        self.has_snapshot_overflowed
     }
 
     /// Begins a snapshot of the current state, to be written by `Store::next_chunk`. Abandons a running one.
     pub fn begin_snapshot(&mut self) {
         base::invariant!("no batch is open when a snapshot begins", self.batch.is_none());
         base::invariant!("no snapshot begins while a repair commits", !self.is_committing_repair());
+        self.abandon_snapshot();
         self.snapshot = Some(Snapshot {
             head: Some(self.head()),
             staged: self.staged.clone(),
@@ -169,17 +200,23 @@ impl Store {
             changed: BTreeSet::new(),
             preserved: Writer::default(),
             preserved_chunks: VecDeque::new(),
+            preserved_chunk_bytes: 0,
+            preserved_bytes_max: usize::MAX,
             flushed: BTreeMap::new(),
         });
     }
 
     /// Abandons the running snapshot.
     pub fn abandon_snapshot(&mut self) {
-        self.snapshot = None;
+        (self.snapshot, self.has_snapshot_overflowed) = (None, false);
     }
 
     /// The next chunk, of about `bytes_max` bytes. `None` if the snapshot is finished or none is running.
+    ///
+    /// # Panics
+    /// If the snapshot has overflowed.
     pub fn next_chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
+        base::invariant!("a snapshot that has overflowed is never completed", !self.has_snapshot_overflowed);
         let chunk = self.snapshot.as_mut()?.next_chunk(&self.databases, bytes_max);
         if chunk.is_none() {
             self.snapshot = None;

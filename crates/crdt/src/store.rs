@@ -68,6 +68,8 @@ pub struct Store {
     pub(crate) digits: Vec<u8>,
     pub(crate) batch: Option<Batch>,
     pub(crate) snapshot: Option<Snapshot>,
+    /// Whether the latest snapshot was dropped because it kept too many old elements.
+    pub(crate) has_snapshot_overflowed: bool,
     /// The number of merges that found concurrently written values.
     pub(crate) conflicts: u64,
     /// The keys that have been evicted here or elsewhere, until `Store::take_evicted`.
@@ -146,6 +148,7 @@ impl Store {
             digits: Vec::new(),
             batch: None,
             snapshot: None,
+            has_snapshot_overflowed: false,
             conflicts: 0,
             evicted: Vec::new(),
             bugs: crate::bugs::Bugs::default(),
@@ -378,9 +381,7 @@ impl Store {
             edit(entry.string_mut());
             return sort_by_dot(entry.string_mut());
         }
-        if let Some(snapshot) = &mut self.snapshot {
-            snapshot.preserve(loc.database, self.databases.get(&loc.database), loc.at);
-        }
+        self.preserve(loc);
         self.data(loc.database).edit(loc, edit);
     }
 

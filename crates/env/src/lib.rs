@@ -42,4 +42,4 @@ pub mod wire;
 
 pub use crate::environment::Env;
 pub use crate::io::{Io, ReplySink};
-pub use crate::limits::{DATA_PERCENT, REPLY_COPIES, ResidentGrowth, WRITE_COPIES};
+pub use crate::limits::{DATA_PERCENT, LOGGED_WRITE_COPIES, REPLY_COPIES, ResidentGrowth, WRITE_COPIES};

@@ -27,6 +27,8 @@ const SPARE_WORK_BYTES_MIN: u64 = 32 << 10;
 /// The number of copies of a request's bytes that are in memory until the request is applied, as a measured
 /// peak.
 pub const WRITE_COPIES: u64 = 6;
+/// How many of the `WRITE_COPIES` are made when the request is logged and applied.
+pub const LOGGED_WRITE_COPIES: u64 = 3;
 /// The number of copies of a reply's bytes that are in memory until the reply has reached its gateway, as a
 /// measured peak.
 pub const REPLY_COPIES: u64 = 4;

@@ -46,7 +46,7 @@ pub(super) struct Copies {
 impl Copies {
     /// The memory of the attempt's write set until it is applied. It counts only under a memory cap.
     pub(super) fn write_bytes(&self, env: &Env) -> u64 {
-        env.config().memory_cap_bytes.map_or(0, |_| self.write_bytes.saturating_mul(env::WRITE_COPIES / 2))
+        env.config().memory_cap_bytes.map_or(0, |_| self.write_bytes.saturating_mul(env::LOGGED_WRITE_COPIES))
     }
 
     /// Updates the expected size of the write set. Call this after each execution.

@@ -16,7 +16,7 @@ use catalog::Feature;
 use env::api::Level;
 use env::wire::PeerMessage;
 use env::wire::values::ValueMessage;
-use env::{Env, ResidentGrowth, WRITE_COPIES};
+use env::{Env, LOGGED_WRITE_COPIES, ResidentGrowth};
 use shard::StateMachine;
 use storage::SnapshotRecord;
 
@@ -83,8 +83,7 @@ impl Memory {
     /// Whether the memory cap leaves room to log and merge a peer's delta of this size. A small delta always
     /// has room, because it may be the deletion that frees memory.
     pub fn has_room_for_delta(&self, env: &Env, bytes: u64) -> bool {
-        // Half of a write's copies exist once it has been received.
-        let needed_bytes = self.resident.bytes + bytes * WRITE_COPIES / 2;
+        let needed_bytes = self.resident.bytes + bytes * LOGGED_WRITE_COPIES;
         bytes <= SMALL_DELTA_BYTES_MAX || env.config().memory_cap_bytes.is_none_or(|cap| needed_bytes <= cap)
     }
 

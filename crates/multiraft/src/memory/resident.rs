@@ -14,6 +14,7 @@ use base::{Duration, Time};
 use env::api::Effect;
 use env::faults::Fault;
 use env::{Env, ResidentGrowth};
+use shard::StateMachine;
 use shard::state_machine::compaction::CompactionCursor;
 
 /// Unexplained memory counts only after this time. Memory that is freed sooner belonged to a request.
@@ -103,6 +104,15 @@ impl Memory {
     pub fn resident_room_bytes(&self, env: &Env) -> Option<i64> {
         let bytes = Some(self.resident.bytes).filter(|bytes| *bytes > 0)?;
         Some(env.config().resident_bytes_max(ResidentGrowth::Clients)? as i64 - bytes as i64)
+    }
+
+    /// Under a memory cap, limits the old elements that a running snapshot of the available databases keeps.
+    /// Deletions and peers' changes can't be refused, so the snapshot is postponed if they fill the memory.
+    pub(crate) fn limit_snapshot(&self, env: &Env, machine: &mut StateMachine) {
+        let Some(share) = env.config().share_bytes() else { return };
+        // The other half of the room is for the changes themselves.
+        let room = self.resident_room_bytes(env).unwrap_or(0).max(0) / 2;
+        machine.limit_crdt_snapshot(room as usize, share as usize / 2);
     }
 }
 

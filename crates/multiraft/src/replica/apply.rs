@@ -48,6 +48,9 @@ impl Replica {
         // are gone, so the commit index is persisted below.
         let has_config_change = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));
         cx.shared.memory.limit_indexes(cx.env, self.group, &mut self.machine);
+        if self.snapshots.is_creating() {
+            cx.shared.memory.limit_snapshot(cx.env, &mut self.machine);
+        }
         while let Some(entry) = entries.pop_front() {
             if self.pause != Pause::Off {
                 self.pause = Pause::Blocking;
@@ -60,7 +63,6 @@ impl Replica {
             {
                 entries.push_front(entry);
                 self.unapplied = entries;
-                self.snapshots.postpone_for_repair(&mut self.machine, cx.env);
                 break;
             }
             let Batch { waiters, reads, barriers, .. } = self.proposals.take(cx, &entry);

@@ -138,6 +138,9 @@ impl Snapshots {
 
     /// Writes the next chunk of the snapshot being created, or its manifest after the last.
     pub(super) fn advance(&mut self, machine: &mut StateMachine, cx: &mut Context) {
+        if machine.available().is_some_and(|available| available.store().has_snapshot_overflowed()) {
+            return self.postpone(machine, cx.env);
+        }
         let (Some(writer), queue, env) =
             (self.writer.as_mut().filter(|it| !it.is_sealed()), &mut self.queue, &mut *cx.env)
         else {
@@ -232,19 +235,6 @@ impl Snapshots {
         let snapshot = Some((self.group, id));
         self.adoption = file.map(|file| (open_file(cx.env, DiskRead::Adoption(self.group), snapshot), file));
         Some((sealed?.1, is_clean))
-    }
-
-    /// Under a memory cap, postpones a snapshot if a repair of the available databases is replacing much of
-    /// the snapshot's data. The snapshot would keep all the old values in memory.
-    pub(crate) fn postpone_for_repair(&mut self, machine: &mut StateMachine, env: &mut Env) {
-        let store = machine.available().map(|it| it.store()).filter(|it| it.is_committing_repair());
-        if store
-            .zip(env.config().share_bytes())
-            .is_some_and(|(store, share)| store.preserved_bytes() > share / 2)
-        {
-            self.abort(machine, env);
-            self.request();
-        }
     }
 
     /// Aborts the snapshot being created, unless its manifest is already being written. Such a snapshot is as

@@ -351,6 +351,11 @@ impl StateMachine {
         Some((&self.available.as_deref()?.store, self.keyspace()?))
     }
 
+    /// Limits the memory of the CRDT store's running snapshot. See [`Store::limit_snapshot`].
+    pub fn limit_crdt_snapshot(&mut self, room_bytes: usize, bytes_min: usize) {
+        self.available.iter_mut().for_each(|available| available.store.limit_snapshot(room_bytes, bytes_min));
+    }
+
     /// Decodes and applies a `CrdtOp`.
     pub(super) fn apply_crdt_op(&mut self, op: &[u8]) -> Result<(), BadBatch> {
         let op = CrdtOp::from_bytes(Bytes::copy_from_slice(op)).map_err(|_| BadBatch("a CRDT operation"))?;

@@ -263,6 +263,44 @@ fn a_peer_merges_the_deletion_of_a_large_set_in_little_memory() {
     assert_eq!(converse(&mut world, peer, "SELECT carts; DBSIZE"), "+OK :0");
 }
 
+/// Deletes a large set during a snapshot, and returns the peak of memory until a snapshot is complete.
+fn peak_of_deletion_during_snapshot(memory_cap_bytes: Option<u64>) -> usize {
+    let small_chunks = Config { log_bytes_max: 100_000, snapshot_chunk_bytes: 1000, ..config() };
+    let mut world = World::with(Config { memory_cap_bytes, ..small_chunks });
+    let client = world.connect(1);
+    world.call(client, "DATABASE CREATE carts MODE available");
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(converse(&mut world, client, "SELECT carts; SADD kept a b c"), "+OK :3");
+    for first in (0..80_000).step_by(2000) {
+        let members = String::from_iter((first..first + 2000).map(|number| format!(" {number}")));
+        assert_eq!(world.call(client, &format!("SADD set{members}")), ":2000\r\n");
+    }
+    // The long log makes a snapshot due, which begins at the first tick after the pause.
+    world.member(1).paused = true;
+    world.run_for(Duration::from_millis(500));
+    world.member(1).paused = false;
+    let taken = world.status(1).counters.snapshots_taken;
+    let peak = peak_bytes(|| {
+        world.send(client, &request(&["DEL", "set"]));
+        world.until("a snapshot is taken", |world| world.status(1).counters.snapshots_taken > taken);
+    });
+    assert_eq!(world.take(client), ":1\r\n");
+    world.crash(1);
+    world.restart(1);
+    world.until_ready();
+    let reader = world.connect(1);
+    assert_eq!(converse(&mut world, reader, "SELECT carts; EXISTS set; SCARD kept"), "+OK :0 :3");
+    peak
+}
+
+#[test]
+fn a_snapshot_is_postponed_if_the_members_that_it_keeps_would_fill_the_cap() {
+    let uncapped = peak_of_deletion_during_snapshot(None);
+    let _mark = base::marks::expect("snapshot_overflows");
+    let capped = peak_of_deletion_during_snapshot(Some(64 << 20));
+    assert!(capped < uncapped / 2, "{capped} of {uncapped}");
+}
+
 #[test]
 fn a_peer_postpones_a_large_delta_whose_copies_would_exceed_its_cap() {
     let (mut world, client) = capped(2);
@@ -272,6 +310,7 @@ fn a_peer_postpones_a_large_delta_whose_copies_would_exceed_its_cap() {
     assert_eq!(world.call(client, &format!("SET large {}", "v".repeat(1_500_000))), "+OK\r\n");
     world.run_for(Duration::from_millis(500));
     assert_eq!(world.call(peer, "STRLEN large"), ":0\r\n");
+    assert!(world.member(2).logs.iter().any(|(_, line)| line.contains("will be fetched again")));
     world.inject(2, node::Input::ResidentMemory(70 << 20));
     world.run_for(Duration::from_secs(12));
     assert_eq!(world.call(peer, "STRLEN large"), ":1500000\r\n");

@@ -12,7 +12,7 @@ use crate::glob;
 use crate::spec::{Categories, Flags as F, Group, KeyFlags, Scope, Spec, at};
 use base::database::{CURSOR_STEP, Database, Kind, ScanPosition};
 use base::{Rng, Slot};
-use resp::Writer;
+use resp::{Protocol, Writer};
 
 /// CLUSTER SLOT-STATS.
 pub mod slot_stats;
@@ -176,6 +176,9 @@ impl<'a> Scan<'a> {
     }
 }
 
+/// The initial capacity for the encoded keys of a page.
+const PAGE_BYTES: usize = 4 << 10;
+
 /// One shard's result for SCAN.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
@@ -189,36 +192,66 @@ pub struct Page {
 /// can represent, and always after `from`.
 pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>, dialect: Dialect) -> Page {
     let mut keys = Vec::new();
+    let next = visit_page(db, from, scan, dialect, |key| keys.push(key.to_vec()));
+    Page { keys, next }
+}
+
+/// Writes the reply to a SCAN of a database that has only this shard.
+pub fn reply_sole_page(to: &mut Vec<u8>, db: &dyn Database, scan: &Scan<'_>, dialect: Dialect) {
+    // The cursor and the number of keys precede the keys, but are known only after them.
+    let (mut keys, mut count) = (Vec::with_capacity(PAGE_BYTES), 0);
+    let next = visit_page(db, scan.cursor.position(), scan, dialect, |key| {
+        Writer::new(&mut keys, Protocol::Resp2).bulk(key);
+        count += 1;
+    });
+    let mut reply = Writer::new(to, Protocol::Resp2);
+    reply_cursor(&mut reply, next);
+    reply.array(count);
+    reply.raw(&keys);
+}
+
+/// Calls `found` with each key of the page that starts at `from`, and returns the start of the next page.
+fn visit_page(
+    db: &dyn Database,
+    from: ScanPosition,
+    scan: &Scan<'_>,
+    dialect: Dialect,
+    mut found: impl FnMut(&[u8]),
+) -> Option<ScanPosition> {
     let mut visit = |key: &[u8], kind: Kind| {
         if scan.matches(key, kind) {
-            keys.push(key.to_vec());
+            found(key);
         }
     };
     let mut at = from;
     let mut limit = scan.count.clamp(1, SCAN_COUNT_MAX);
-    let next = loop {
-        let Some(next) = db.scan(at, limit, &mut visit) else { break None };
+    loop {
+        let next = db.scan(at, limit, &mut visit)?;
         base::invariant!("a scan goes forward", next > at);
         // Rounding down to the bucket's start may repeat a key, which SCAN allows, but never skips a key. If
         // the rounded cursor would make no progress, extend the page until it does.
         let cursor = Cursor::of(next);
         let rounded = (if dialect >= Dialect::Redis8Types { cursor.rounded() } else { cursor }).position();
         if rounded > from {
-            break Some(rounded);
+            return Some(rounded);
         }
         at = next;
         limit = 1;
-    };
-    Page { keys, next }
+    }
 }
 
 /// Writes a page: the cursor and the keys. `next` is the position at which the scan resumes, on any shard, or
 /// `None` when all shards are done.
 pub fn reply_page(reply: &mut Writer<'_>, next: Option<ScanPosition>, keys: &[impl AsRef<[u8]>]) {
+    reply_cursor(reply, next);
+    reply_keys(reply, keys);
+}
+
+/// Writes the part of a page that precedes its keys.
+fn reply_cursor(reply: &mut Writer<'_>, next: Option<ScanPosition>) {
     reply.array(2);
     let cursor = next.map_or(Cursor(0), Cursor::for_client);
     reply.bulk(resp::number::IntegerText::unsigned(cursor.0).as_bytes());
-    reply_keys(reply, keys);
 }
 
 /// One shard's step of KEYS: its matching keys.

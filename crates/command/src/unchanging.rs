@@ -1,7 +1,7 @@
 //! Tells whether a write would leave the data as it is, without executing the write.
 
 use crate::families::hyperloglog;
-use crate::{Spec, args, id, table};
+use crate::{Spec, id, table};
 use base::database::Database;
 
 /// The way to answer a write that would change nothing.
@@ -30,6 +30,7 @@ pub fn answer(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> Option<Answer> 
         id::GEORADIUSBYMEMBER => id::GEORADIUSBYMEMBER_RO,
         _ => return None,
     };
-    let may_store = args[2..].iter().any(|arg| args::is(arg, "store") || args::is(arg, "storedist"));
+    // The second key is the destination of STORE or STOREDIST.
+    let may_store = spec.keys(args).len() > 1;
     table::by_id(read).filter(|_| !may_store).map(Answer::Read)
 }

@@ -357,7 +357,7 @@ pub(crate) fn take_decoded<T: Decode>(rest: &mut &[u8]) -> Result<T, DecodeError
 
 fn dots(rest: &mut &[u8], origins: &[Origin]) -> Result<RemovedDots, DecodeError> {
     let count = varint(rest)?;
-    // A dot takes at least two bytes, so a corrupt count can't reserve much.
+    // A dot takes at least two bytes, so a corrupt count reserves no more than a valid count could.
     let mut dots = RemovedDots::with_capacity(count.min(rest.len() as u64 / 2) as usize);
     for _ in 0..count {
         dots.push(dot(rest, origins)?);

@@ -164,7 +164,8 @@ impl MultiRaft {
         LocalRead::begin(replica, &mut self.shared.context(io), invocation.spec)
     }
 
-    /// Executes a read that `begin_local_read` has just permitted, and appends its reply to `out`.
+    /// Executes a read that `begin_local_read` has just permitted, and appends its reply to `out`. A command
+    /// over all keys is answered from this shard alone.
     #[inline]
     pub fn run_local_read(
         &mut self,
@@ -176,7 +177,11 @@ impl MultiRaft {
         let replica = self.replicas.get_mut(read.group).expect("the replica has granted the read");
         let seed = if invocation.spec.is_write() { 0 } else { env.rng().next_u64() };
         replica.machine.set_clock(env.wall());
-        replica.machine.read(invocation, self.shared.seeded_read_input(env, read.time, seed), out);
+        let input = self.shared.seeded_read_input(env, read.time, seed);
+        match invocation.spec.scope {
+            Scope::Cluster => replica.machine.read_as_sole_shard(invocation, input, out),
+            _ => replica.machine.read(invocation, input, out),
+        }
         self.shared.observers.collect_events(env, &mut replica.machine);
     }
 
@@ -193,10 +198,7 @@ impl MultiRaft {
             return None;
         }
         let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
-        if !can_read_at_once(replica, io.env, write, &mut false)
-            || replica.machine.checks_routing()
-                && replica.machine.routing_error(&Op::Command(write.clone())).is_some()
-        {
+        if !can_read_at_once(replica, io.env, write, &mut false) {
             return None;
         }
         let cx = &mut self.shared.context(io);
@@ -268,11 +270,7 @@ fn can_read_at_once(replica: &mut Replica, env: &Env, command: &Invocation<'_>, 
         return false;
     }
     let machine = &mut replica.machine;
-    // A shard's part of a command over all keys has no place for the error of a fenced database.
-    let may_be_misrouted = machine.ownership().is_some()
-        || command.epoch < machine.mapping().newest()
-        || command.spec.scope == Scope::Cluster;
-    if may_be_misrouted && machine.routing_error(&Op::Command(command.clone())).is_some()
+    if machine.checks_routing() && machine.routing_error(&Op::Command(command.clone())).is_some()
         || machine.is_cold_command(command)
     {
         return false;

@@ -28,8 +28,9 @@ const CLOCK_INSTRUCTIONS_PER_SECOND: f64 = 1e8;
 /// last cycle.
 const COLLECT_AT_PERCENT: i32 = 150;
 
-/// The least garbage for which an interpreter for short scripts starts a collection.
-const GARBAGE_BYTES_MIN: usize = 256 << 10;
+/// The least garbage for which an interpreter for short scripts starts a collection. With much more, the
+/// garbage would leave the processor's cache before it is swept.
+const GARBAGE_BYTES_MIN: usize = 32 << 10;
 
 /// Lua functions that scripts get unchanged. `getfenv` and `setfenv` are excluded, because they would let a
 /// function keep state across runs. So is `newproxy`, whose finalizers run during collection, where no limit

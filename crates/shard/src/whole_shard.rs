@@ -149,10 +149,7 @@ pub(crate) fn run_alone(invocation: &Invocation<'_>, db: &dyn Database, seed: u6
     let args = &invocation.args;
     match invocation.spec.id {
         id::SCAN => match scatter::Scan::parse(args) {
-            Ok(scan) => {
-                let page = scatter::scan_page(db, scan.cursor.position(), &scan, invocation.dialect);
-                scatter::reply_page(&mut writer, page.next, &page.keys);
-            }
+            Ok(scan) => scatter::reply_sole_page(to, db, &scan, invocation.dialect),
             Err(error) => writer.error(error),
         },
         id::KEYS => scatter::reply_keys(&mut writer, &scatter::keys_matching(db, args[1])),

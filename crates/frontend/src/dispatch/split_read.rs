@@ -12,7 +12,7 @@ use super::read::ShardReader;
 use crate::connection::Client;
 use crate::connection::prefetch::prefetch_keys;
 use base::GroupId;
-use coordinator::split::{Merge, Split, merge};
+use coordinator::split::{Split, merge};
 use env::request::ConnectionId;
 use env::trace::record::Kind;
 use env::{Env, Io};
@@ -121,9 +121,7 @@ impl ShardReader<'_> {
         base::mark!("keys_listed_in_one_step");
         self.trace_read(connection, group, Kind::Read, 0);
         self.reply_to_local_read(connection, &invocation.args, &[read], |raft, env, out| {
-            let mut part = Vec::with_capacity(PARTS_BYTES);
-            raft.run_local_read(env, &read, invocation, &mut part);
-            merge(&Merge::Scattered(None), invocation.spec, invocation.protocol, &[(group, &part)], 0, out)
+            raft.run_local_read(env, &read, invocation, out)
         });
         true
     }

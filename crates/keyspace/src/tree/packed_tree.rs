@@ -83,18 +83,28 @@ impl<H: Head> Default for TreeBuilder<H> {
 
 impl<H: Head> TreeBuilder<H> {
     /// Appends an element.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, entry: Entry<'_, H>) {
         if !self.last.has_room_for(entry) {
-            self.full.push(Child::leaf(self.last.take()));
+            self.end_leaf();
         }
         self.last.push(entry);
     }
 
+    /// Whether no element has been appended.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.last.is_empty()
+    }
+
+    #[inline(never)]
+    fn end_leaf(&mut self) {
+        self.full.push(Child::leaf(self.last.take()));
+    }
+
     /// The tree of the appended elements.
     pub(crate) fn finish(mut self) -> PackedTree<H> {
-        if !self.last.is_empty() {
-            self.full.push(Child::leaf(self.last.take()));
+        if !self.is_empty() {
+            self.end_leaf();
         }
         BTree { root: Child::root_of(self.full) }
     }

@@ -62,11 +62,9 @@ impl Collection {
     /// isn't normalized.
     pub(crate) fn of_listpacks(typed: &[u8], order: MemberOrder) -> Option<Self> {
         Self::packed_of_listpack(typed, order).or_else(|| {
-            let mut list = None;
-            let push =
-                |element: &[u8]| list.get_or_insert_with(TreeBuilder::default).push(Entry::new((), element));
-            let is_valid = rdb::visit_list(typed, push);
-            list.filter(|_| is_valid).map(|list| Collection::List(Form::Tree(Box::new(list.finish()))))
+            let mut list = TreeBuilder::default();
+            let is_valid = rdb::visit_list(typed, |element| list.push(Entry::new((), element)));
+            (is_valid && !list.is_empty()).then(|| Collection::List(Form::Tree(Box::new(list.finish()))))
         })
     }
 

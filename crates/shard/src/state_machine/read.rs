@@ -8,7 +8,7 @@ use crate::limits::FIELD_EXPIRY_MARGIN_MS;
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
 use crate::spending::Spending;
 use crate::state_machine::fences::DATABASE_GONE;
-use crate::whole_shard::{admit_listing, count_slots, run_part};
+use crate::whole_shard::{admit_listing, count_slots, run_alone, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
 use base::meter::Allowance;
 use base::{Revision, UnixMillis};
@@ -92,6 +92,16 @@ impl StateMachine {
             State::Catalog(_) | State::Blank => {
                 Writer::new(to, invocation.protocol).error("ERR this group answers no commands");
             }
+        }
+    }
+
+    /// Serves a read over all keys of a database that has only this shard, and writes the client's reply.
+    /// The command must have no [`StateMachine::routing_error`].
+    pub fn read_as_sole_shard(&mut self, invocation: &Invocation<'_>, input: ReadInput, to: &mut Vec<u8>) {
+        let keyspace = self.keyspace_mut().expect("only a shard is asked for keys");
+        let database = keyspace.database(invocation.database, input.time);
+        if admit_listing(invocation, &database, input.spending().as_ref(), to) {
+            run_alone(invocation, &database, input.seed, to);
         }
     }
 

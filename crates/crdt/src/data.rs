@@ -66,6 +66,9 @@ impl<'a> Location<'a> {
 /// Keys are divided by this many upper hash bits into buckets, each with a cached digest.
 const BUCKET_BITS: u32 = 12;
 
+/// `DatabaseState::counts` never looks into a bucket with at most this many elements.
+const WHOLE_BUCKET_ELEMENTS: u64 = 64;
+
 /// The memory of a database's digests, which exist from its first key on.
 pub const DIGESTS_BYTES: u64 = (size_of::<Digest>() << BUCKET_BITS) as u64;
 
@@ -314,8 +317,8 @@ impl DatabaseState {
             .chain(others.map(|(at, _, part, elements)| (at, digest_of(self.id, at, part, dots(&elements)))))
     }
 
-    /// Element counts by position from `first` to `last`, unordered. A bucket with at most `group_max`
-    /// elements is reported as one count at its first position.
+    /// Element counts by position from `first` to `last`, unordered. Neighbours with at most `group_max`
+    /// elements together are one count at their first position, so that a large key yields few counts.
     pub(crate) fn counts(
         &self,
         first: Position,
@@ -327,10 +330,19 @@ impl DatabaseState {
         for (start, end, digest) in self.buckets(first, last) {
             match digest {
                 Some(Digest { entries: 0, .. }) => {}
-                Some(digest) if digest.entries <= group_max => counts.push((start, digest.entries)),
-                _ => counts.extend(
-                    self.part_digests((start, end), annotations).map(|(at, digest)| (at, digest.entries)),
-                ),
+                Some(Digest { entries, .. }) if entries <= group_max.max(WHOLE_BUCKET_ELEMENTS) => {
+                    counts.push((start, entries))
+                }
+                _ => {
+                    for (at, Digest { entries, .. }) in self.part_digests((start, end), annotations) {
+                        match counts.last_mut() {
+                            Some((first, sum)) if *first <= at && *sum + entries <= group_max => {
+                                *sum += entries
+                            }
+                            _ => counts.push((at, entries)),
+                        }
+                    }
+                }
             }
         }
         counts

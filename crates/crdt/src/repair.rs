@@ -22,8 +22,6 @@ use bytes::Bytes;
 
 /// The version of the range encoding.
 const VERSION: u8 = 1;
-/// `split` doesn't look into buckets with at most this many elements.
-const GROUP_MIN: u64 = 64;
 /// The approximate size of an element in a range, without its payload.
 const ELEMENT_BYTES: usize = 8;
 /// The measured memory of a hash, a set or a sorted set, without its elements.
@@ -69,7 +67,7 @@ impl Store {
         let Some((first, last)) = bounds(range) else { return alloc::vec![range.clone()] };
         let mut counts: Vec<(Position, u64)> = Vec::new();
         let all = self.digest(range, annotations).entries;
-        let group_max = GROUP_MIN.max(all / parts.max(1) as u64 / 4);
+        let group_max = all / parts.max(1) as u64 / 4;
         self.databases
             .values()
             .for_each(|data| counts.extend(data.counts(first, last, group_max, annotations)));

@@ -31,6 +31,10 @@ fn split_ranges_are_balanced_and_digests_add_up() {
         }
         assert_eq!(sum, replica.digest(&Range::ALL));
     }
+    let (first, last) = crate::data::FULL_RANGE;
+    let counts = replica.store.databases[&DATABASE].counts(first, last, 100, &replica.materialized);
+    let of_large_set = counts.iter().filter(|(at, _)| at.part() != 0).count();
+    assert!((40..=60).contains(&of_large_set), "{of_large_set} groups");
     // Split down to a single element.
     let mut range = Range::ALL;
     while replica.digest(&range).entries > 1 {

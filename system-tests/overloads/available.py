@@ -172,6 +172,51 @@ def delete_all_data(write: Callable[[int], Words], deletion: Words, trial: Trial
     wait_until("all nodes are empty", lambda: key_counts(trial) == empty, PATIENCE_S)
 
 
+def members_of_one_set(number: int) -> Words:
+    return ["SADD", "key", *range(50 * number, 50 * number + 50)]
+
+
+def await_set_size(trial: Trial, size: int) -> None:
+    def has_size(node: int) -> bool:
+        with trial.connect(node) as client:
+            return exchange(client, [["SELECT", "carts"], ["SCARD", "key"]]) == [OK, size]
+
+    wait_until(f"all nodes have {size} members", lambda: all(map(has_size, range(3))), PATIENCE_S)
+
+
+def start_with_large_set(trial: Trial) -> int:
+    """Starts three nodes and nearly fills them with one set. Returns the size of that set."""
+    start_available(trial, 3, "--election-timeout=5s", cap_bytes=256 * MIB)
+    fill(trial, members_of_one_set, 38_000)
+    await_set_size(trial, 1_900_000)
+    return 1_900_000
+
+
+def repaired_large_set(trial: Trial) -> None:
+    """A node misses a few removals from a large set. The repair divides that set into ranges."""
+    size = start_with_large_set(trial)
+    with trial.last_node_down(256 * MIB):
+        write_available(trial, 0, [["SREM", "key", *range(10)]])
+        # The others then no longer have the delta that the node has missed.
+        time.sleep(5)
+    trial.nodes[-1].ready(PATIENCE_S)
+    await_set_size(trial, size - 10)
+
+
+def expired_in_partition(is_extended: bool, trial: Trial) -> None:
+    """A large set expires on an isolated node, while the others extend its TTL, or begin a new set."""
+    size = start_with_large_set(trial)
+    write_available(trial, 0, [["EXPIRE", "key", 6]])
+    time.sleep(2)
+    trial.ask("DEBUG", "ISOLATE", 1, node=2)
+    if is_extended:
+        write_available(trial, 0, [["PERSIST", "key"]])
+    time.sleep(6)
+    write_available(trial, 0, [["SADD", "key", "new"]])
+    trial.ask("DEBUG", "ISOLATE", 0, node=2)
+    await_set_size(trial, size + 1 if is_extended else 1)
+
+
 def counters(command: str, number: int) -> Words:
     return ["EVAL", f"for i = ARGV[1], ARGV[1] + 49 do redis.call({command}) end", 0, number * 50]
 
@@ -383,9 +428,10 @@ def random_mix(trial: Trial) -> None:
 
 CASES: dict[str, Case] = {
     "delete-available-set": delete_available_set,
-    "available-delete-members": partial(
-        delete_all_data, lambda n: ["SADD", "key", *range(50 * n, 50 * n + 50)], ["DEL", "key"]
-    ),
+    "available-delete-members": partial(delete_all_data, members_of_one_set, ["DEL", "key"]),
+    "available-repair-members": repaired_large_set,
+    "available-extended-members": partial(expired_in_partition, True),
+    "available-expired-members": partial(expired_in_partition, False),
     "available-flush-members": partial(delete_all_data, partial(scored_members, "key"), ["FLUSHDB"]),
     "available-flush-strings": partial(delete_all_data, partial(tiny_strings, "key"), ["FLUSHDB"]),
     "available-delete-counters": partial(delete_all_data, partial(counters, "'HINCRBY', 'key', i, 1"), ["DEL", "key"]),

@@ -9,7 +9,7 @@ use crate::element::{Content, Deadline, Element, Elements, ExpiryContent, Payloa
 use crate::entry::Entry;
 use crate::generation::{self, Generation, Label, Lifetime, Target};
 use crate::merge::Touched;
-use crate::store::{PartName, Store};
+use crate::store::{PartName, Store, UNDIVIDED_PARTS_MAX, hash_ranges};
 use alloc::vec::Vec;
 use base::codec::Encode;
 use base::{Context, Dot, UnixMillis};
@@ -214,18 +214,27 @@ impl Store {
 
     /// Deletes single elements of a key, and returns whether there were any.
     pub(crate) fn remove_matching(&mut self, loc: Location<'_>, matches: impl Fn(&Element) -> bool) -> bool {
-        let mut edits = Vec::new();
-        for (hash, part, elements) in self.entry_of(loc).into_iter().flat_map(|it| it.parts(0, u64::MAX)) {
-            // Include baselines: without its baseline, the live remainder of a chain can't be computed.
-            let chosen: Elements =
-                elements.iter().filter(|it| it.is_baseline() || matches(it)).cloned().collect();
-            if cell::has_data(&chosen) {
-                edits.push((hash, PartName::of(part), cell::removal(&chosen, self.owns_origin())));
+        // The edits for all parts of a large key would take more memory than the key.
+        let steps = self.entry_of(loc).map_or(0, Entry::part_count) / UNDIVIDED_PARTS_MAX + 1;
+        let (mut edits, mut has_removed) = (Vec::new(), false);
+        for (first, last) in hash_ranges(steps as u64) {
+            for (hash, part, elements) in self.entry_of(loc).into_iter().flat_map(|it| it.parts(first, last))
+            {
+                // Include baselines: without its baseline, the live remainder of a chain can't be computed.
+                let chosen: Elements =
+                    elements.iter().filter(|it| it.is_baseline() || matches(it)).cloned().collect();
+                if cell::has_data(&chosen) {
+                    edits.push((hash, PartName::of(part), cell::removal(&chosen, self.owns_origin())));
+                }
+            }
+            has_removed |= !edits.is_empty();
+            for (hash, part, edit) in edits.drain(..) {
+                self.write(
+                    Location { part: part.part(), at: Position::new(loc.at.key(), hash), ..loc },
+                    &edit,
+                );
             }
         }
-        for (hash, part, edit) in &edits {
-            self.write(Location { part: part.part(), at: Position::new(loc.at.key(), *hash), ..loc }, edit);
-        }
-        !edits.is_empty()
+        has_removed
     }
 }

@@ -8,7 +8,7 @@ use crate::element::{Deadline, Element, PartElements};
 use crate::encoding::Part;
 use crate::entry::Entry;
 use crate::field_ttl;
-use crate::store::{Store, unit_of};
+use crate::store::{Store, UNDIVIDED_PARTS_MAX, unit_of};
 use alloc::vec::Vec;
 use base::database::annotations::{Annotated, Annotations};
 use base::database::{Database, Expiry, Kind, WrongType};
@@ -31,6 +31,20 @@ pub(crate) fn to_expiry(until: Option<UnixMillis>) -> Expiry {
 fn score(value: &Value<'_>) -> f64 {
     let bits = <[u8; 8]>::try_from(&value[..]).map(u64::from_le_bytes);
     f64::from_bits(bits.expect("scores are validated on input"))
+}
+
+/// Passes members to `add` in batches, because a list of all members of a large key would take much memory.
+fn in_batches<T>(
+    mut members: impl Iterator<Item = T>,
+    mut add: impl FnMut(&[T]) -> Result<(), WrongType>,
+) -> Result<(), WrongType> {
+    loop {
+        let batch = Vec::from_iter(members.by_ref().take(UNDIVIDED_PARTS_MAX));
+        if batch.is_empty() {
+            return Ok(());
+        }
+        add(&batch)?;
+    }
 }
 
 impl Store {
@@ -166,15 +180,15 @@ impl Store {
                 }
             }
             Kind::Set => {
-                let members: Vec<&[u8]> = entry.parts_of(kind).map(|(member, _)| member).collect();
-                keyspace.set_add(key, &members)?;
+                let members = entry.parts_of(kind).map(|(member, _)| member);
+                in_batches(members, |batch| keyspace.set_add(key, batch).map(drop))?;
             }
             _ => {
                 let value = |(member, elements): (_, PartElements<'_>)| {
                     Some((member, score(&self.value(&elements, Part::Scored(member))?)))
                 };
-                let members: Vec<(&[u8], f64)> = entry.parts_of(kind).filter_map(value).collect();
-                keyspace.sorted_set_put(key, &members)?;
+                let members = entry.parts_of(kind).filter_map(value);
+                in_batches(members, |batch| keyspace.sorted_set_put(key, batch).map(drop))?;
             }
         }
         Ok(())

@@ -28,8 +28,14 @@ use base::{Context, DatabaseId, Dot, Dots, Origin, UnixMillis};
 
 /// A key with more parts is removed in `REMOVAL_STEPS` ranges of their hashes, because the edits for all
 /// parts at once would take more memory than the key.
-const UNDIVIDED_PARTS_MAX: usize = 4096;
+pub(crate) const UNDIVIDED_PARTS_MAX: usize = 4096;
 const REMOVAL_STEPS: u64 = 16;
+
+/// Divides all hashes into `count` ranges of about equal width, each given by its first and its last hash.
+pub(crate) fn hash_ranges(count: u64) -> impl Iterator<Item = (u64, u64)> {
+    let starting_at = move |first: u64| (first, first.saturating_add(u64::MAX / count));
+    core::iter::successors(Some(starting_at(0)), move |(_, last)| last.checked_add(1).map(starting_at))
+}
 
 /// This node's replica of all available databases, without the materialized view.
 ///
@@ -451,10 +457,8 @@ impl Store {
         // A bitmap's deletion is marked once, before any of its parts is removed.
         let is_divided =
             entry.part_count() > UNDIVIDED_PARTS_MAX && entry.parts_of(Kind::String).next().is_none();
-        let width = if is_divided { u64::MAX / REMOVAL_STEPS } else { u64::MAX };
-        let mut next_hash = Some(0);
-        while let Some((first, entry)) = next_hash.and_then(|hash| Some((hash, self.entry(database, key)?))) {
-            let last = width.saturating_add(first);
+        for (first, last) in hash_ranges(if is_divided { REMOVAL_STEPS } else { 1 }) {
+            let Some(entry) = self.entry(database, key) else { return };
             let parts =
                 entry.parts(first, last).filter(|(_, part, all)| wanted(*part) && cell::has_data(all));
             let mut dots = Vec::new();
@@ -462,7 +466,6 @@ impl Store {
                 (PartName::of(part), Removal::of(self.removal(&elements), &mut dots))
             }));
             self.apply_removals(database, key, removals, &dots);
-            next_hash = last.checked_add(1);
         }
     }
 

@@ -59,7 +59,7 @@
 //! | `collect`, `inherit`, `retire`, `rewind`, `copies` | garbage collection, and clock correction |
 //! | `snapshot`, `rules` | persistence, and behaviour that depends on the cluster version |
 //! | `directory`, `name_map`, `part_map`, `packed_elements` | the tables of keys and parts |
-//! | `annotations`, `prefetch`, `compaction` | memory and speed |
+//! | `annotations`, `prefetch`, `compaction`, `dot_index` | memory and speed |
 //!
 //! docs/decisions/0013-available-data.md gives the reasons for the design, and docs/formats/available.md
 //! specifies the encodings.
@@ -98,6 +98,8 @@ mod deferred;
 mod delta_items;
 /// The directory of extendible hashing.
 mod directory;
+/// A membership test for the dots that a delta removes.
+mod dot_index;
 /// Elements and their payloads.
 mod element;
 /// The encoding of elements in deltas, ranges and snapshots.

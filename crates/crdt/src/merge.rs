@@ -6,6 +6,7 @@ use crate::cell;
 use crate::copies;
 use crate::data::{FULL_RANGE, Location, Position};
 use crate::delta_items::{Items, new_elements, read_delta};
+use crate::dot_index::DotIndex;
 use crate::element::{Element, Elements};
 use crate::encoding::{Item, Part};
 use crate::entry::Entry;
@@ -382,8 +383,8 @@ impl Store {
     ) {
         removed.sort_unstable();
         self.mark_removed(removed);
-        let is_removed = |_, element: &Element| removed.binary_search(&element.dot).is_ok();
-        self.drop_elements(key, is_removed, removed.len(), touched, keyspace);
+        let (count, removed) = (removed.len(), DotIndex::new(removed));
+        self.drop_elements(key, |_, element| removed.contains(element.dot), count, touched, keyspace);
     }
 
     /// Removes matching elements from all parts of a key. `loc` is the key's string part. The search ends
